@@ -188,18 +188,14 @@ impl World<'_> {
 
     /// The log is left out, because it may have a refused command of an edge that has missed the split.
     fn search_grids(&mut self, shard: ShardId) {
-        let is_searchable = !self.drawn.shape.sealed && self.drawn.damage.is_none();
-        for place in Vec::from_iter(self.replicas_of(shard).filter(|_| is_searchable)) {
+        for place in Vec::from_iter(self.current_replicas(shard)) {
             let reports = self.agent(self.host_of(place)).map(|it| it.report().replicas).unwrap_or_default();
             if reports
                 .iter()
                 .any(|it| (it.shard, it.id) == self.key_at(place) && it.strays.first() == Some(&PURGED))
             {
-                let sectors = self.processes[place]
-                    .disk
-                    .iter()
-                    .flat_map(|disk| disk.versions_from(self.layout().hot_size()));
-                let bodies = sectors.flat_map(|sector| residents::bodies_in(&sector)).collect();
+                let found = self.search_disk(place, self.layout().hot_size(), residents::bodies_in);
+                let bodies = found.intact.into_iter().collect();
                 self.record(Record::Cleared { shard, bodies });
             }
         }

@@ -15,6 +15,8 @@ pub mod observer;
 #[doc(hidden)]
 pub mod reconciliation;
 pub mod record;
+#[doc(hidden)]
+pub mod remains;
 pub mod situations;
 #[doc(hidden)]
 pub mod tally;

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::observe::history::{CallId, UserId, What};
+use crate::observe::remains::marks_in;
 
 use crate::operator::session::{Next, OperatorSession};
 use crate::workload::erasures::{Erasure, Known};
@@ -44,8 +45,6 @@ const CYCLE_MOST: Duration = Duration::from_secs(15);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Time allowed for the last entries to reach all replicas and users.
 const PROPAGATION: Duration = Duration::from_secs(5);
-/// The prefix of users' message bodies. The user's number and the call's number follow.
-const BEGINS: &[u8] = b"{\"text\":\"user";
 
 /// The state of the erasure operator.
 #[derive(Debug)]
@@ -305,45 +304,20 @@ impl World<'_> {
     }
 
     fn highest_commit(&self) -> u64 {
-        self.replicas_of(SHARD).filter_map(|place| Some(self.view_of(place)?.commit)).max().unwrap_or(0)
+        self.current_replicas(SHARD).filter_map(|place| Some(self.view_of(place)?.commit)).max().unwrap_or(0)
     }
 
-    /// The messages whose body begins in any version of any sector of a disk, from an offset on.
+    /// The users' messages whose body begins in an intact sector of a disk, from an offset on.
     pub(super) fn bodies_on(&self, place: Place, offset: u64) -> Vec<(String, u64)> {
-        let Some(disk) = &self.processes[place].disk else { return Vec::new() };
-        let known: BTreeMap<u64, &Known> =
-            self.users.erasers.known.iter().map(|known| (known.call.0, known)).collect();
-        let mut found: Vec<(String, u64)> = disk
-            .versions_from(offset)
-            .flat_map(|sector| calls_in(&sector))
-            .filter_map(|call| known.get(&call))
-            .map(|known| (known.room.clone(), known.seq))
-            .collect();
-        found.sort_unstable();
-        found.dedup();
-        found
-    }
-}
-
-/// The numbers of the calls whose bodies begin in these bytes.
-fn calls_in(bytes: &[u8]) -> Vec<u64> {
-    let mut calls = Vec::new();
-    let mut rest = bytes;
-    while let Some(at) = rest.iter().position(|byte| *byte == BEGINS[0]) {
-        rest = &rest[at..];
-        if let Some(body) = rest.strip_prefix(BEGINS) {
-            let mut numbers = body.split(|byte| *byte == b'/').map(number);
-            if numbers.next().flatten().is_some() {
-                calls.extend(numbers.next().flatten());
-            }
+        if self.users.erasers.known.is_empty() {
+            return Vec::new();
         }
-        rest = &rest[1..];
-    }
-    calls
-}
 
-fn number(digits: &[u8]) -> Option<u64> {
-    std::str::from_utf8(digits).ok()?.parse().ok()
+        let marks = self.search_disk(place, offset, marks_in).intact;
+        let is_found =
+            |it: &&Known| marks.contains(&format!("{}/{}/", self.users.users[it.user].name, it.call.0));
+        self.users.erasers.known.iter().filter(is_found).map(|it| (it.room.clone(), it.seq)).collect()
+    }
 }
 
 #[cfg(test)]
@@ -352,7 +326,6 @@ mod tests {
 
     use super::*;
     use crate::observe::history::Observation;
-    use crate::workload::client_codec::json_body;
     use crate::{Plan, Recipe};
 
     /// Covers the operator during and at the end of a few runs. A `vopr` checker verifies that no bytes
@@ -378,14 +351,5 @@ mod tests {
             assert!(report.end.is_some(), "seed {} became quiet", recipe.seed);
         }
         assert!(erased > 5 && cleared > 2, "{erased} erasures, {cleared} disks");
-    }
-
-    #[test]
-    fn bodies_are_found_among_other_bytes() {
-        let (one, two) = (json_body("user3/171/abc"), json_body("user12/9/"));
-        let bytes = [b"{{x{", one.as_bytes(), b"{\"text\":\"user9", &[0; 30], two.as_bytes(), b"{"].concat();
-        assert_eq!(calls_in(&bytes), [171, 9]);
-        assert_eq!(calls_in(b"{\"text\":\"user1/2"), [2]);
-        assert_eq!(calls_in(b"{\"text\":\"bob/2/"), [0_u64; 0]);
     }
 }

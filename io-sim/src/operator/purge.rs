@@ -1,14 +1,15 @@
-//! The check that an idle shard takes erased and expired text off its disks in time, without any request.
+//! The check that idle shards take erased and expired text off their disks in time, without any request.
 //!
 //! Invariant: a disk is searched as soon as all replicas report that nothing is left, or else when the time is over.
 
 use std::time::Duration;
 
 use tigerchat_core::machine::Machine as _;
-use tigerchat_core::types::UnixNanos;
+use tigerchat_core::types::{ShardId, UnixNanos};
 use tigerchat_core::wire::rooms::STRICT_RELEASE;
 
 use crate::observe::history::clients::ClientEvent;
+use crate::observe::remains::{Remains, SearchedGrid, marks_in};
 use crate::workload::tenants;
 use crate::world::World;
 use crate::world::clock::wall;
@@ -25,7 +26,7 @@ impl World<'_> {
         let is_upgraded =
             |place| self.replica(place).is_some_and(|it| it.machine().release() >= STRICT_RELEASE);
         (POLL..=PURGE_BOUND).contains(&self.pacing.timeouts.purge)
-            && self.core_members().into_iter().all(is_upgraded)
+            && self.all_core_members().into_iter().all(is_upgraded)
     }
 
     /// Waits for the purges, and searches the grids. The logs are searched only `with_logs`, after an erasure at rest,
@@ -39,8 +40,7 @@ impl World<'_> {
         let is_over = |world: &Self| {
             // The operator's limits on age are shorter than the bound.
             let until = wall(world.now.after(PURGE_BOUND));
-            world.has_converged()
-                && world.core_members().into_iter().all(|place| world.is_purged(place, until))
+            world.has_converged() && world.all_copies().into_iter().all(|place| world.is_purged(place, until))
         };
         while !self.stopped && self.now.since(since) < PURGE_BOUND && !is_over(self) {
             self.run_until(self.now.after(POLL));
@@ -48,14 +48,14 @@ impl World<'_> {
                 since = self.now;
             }
         }
-        let is_searchable = !self.drawn.shape.sealed && self.drawn.damage.is_none();
+
         let offset = if with_logs { 0 } else { self.layout().hot_size() };
         // Messages expire by the primary's clock, which may have been set back.
         let clocks =
             self.core_members().into_iter().map(|place| self.processes[place].skew.read(self.now).wall.0);
         let until = UnixNanos(clocks.min().unwrap_or(0).saturating_sub(NOTICED_WITHIN));
         for place in self.core_members() {
-            let holds = if is_searchable { self.bodies_on(place, offset) } else { Vec::new() };
+            let holds = self.bodies_on(place, offset);
             let late = (!self.is_purged(place, until)).then(|| self.now.since(since));
             self.observe_client(ClientEvent::Purged {
                 replica: self.id_at(place),
@@ -64,6 +64,31 @@ impl World<'_> {
                 firsts: firsts.clone(),
             });
         }
+
+        for shard in self.shards() {
+            self.search_shard(shard, until, self.now.since(since));
+        }
+    }
+
+    /// Searches the grids of a shard's members and mirrors for the texts of all workloads.
+    fn search_shard(&mut self, shard: ShardId, until: UnixNanos, waited: Duration) {
+        let mut copies = self.all_copies();
+        copies.retain(|place| self.shard_at(*place) == shard && self.replica(*place).is_some());
+        let furthest = copies.iter().max_by_key(|place| self.view_of(**place).map(|it| it.commit));
+        let Some(&furthest) = furthest else { return };
+
+        let search = |place: &Place| SearchedGrid {
+            replica: self.id_at(*place),
+            late: (!self.is_purged(*place, until)).then_some(waited),
+            marks: self.search_disk(*place, self.layout().hot_size(), marks_in),
+        };
+        let remains = Remains {
+            shard,
+            served: self.served_marks(furthest),
+            erased: self.model_erased_texts().into_iter().map(|(_, mark)| mark).collect(),
+            grids: copies.iter().map(search).collect(),
+        };
+        self.observe_client(ClientEvent::Remains(Box::new(remains)));
     }
 
     /// Whether a replica reports that it has no text that is erased, or expires until some time.

@@ -23,9 +23,11 @@ use crate::world::World;
 use crate::world::clock::wall;
 use crate::world::random::{Ppm, Random};
 
-/// The share of runs with erasures: among the few whose disks an operator can search, and among the rest.
+/// The share of runs with erasures: among those with an operator, and among the rest.
 const WITH_OPERATOR: Ppm = 800_000;
 const WITHOUT: Ppm = 200_000;
+/// Of the many runs with encrypted or corrupted disks, the share with an operator. Its empty ops make a run much longer.
+const OPERATED: Ppm = 80_000;
 /// The share of operators that do not hurry wipes.
 const UNHURRIED: Ppm = 600_000;
 /// The share of calls that erase.
@@ -45,14 +47,13 @@ pub struct Erasures {
 }
 
 impl Erasures {
-    /// There is no operator if disks are encrypted (a search finds nothing) or corrupted (overwritten data
-    /// may survive or move), if its session would evict an edge's, or if the grid is small (a full shard
-    /// rejects erasures).
+    /// There is no operator if its session would evict an edge's, or if the grid is small (a full shard rejects erasures).
     pub(crate) fn sample(seed: u64, shape: &Shape, damage: Option<&Damage>) -> Option<Self> {
         let mut random = Random::new(seed, "erasures", 0);
         let every = Duration::from_millis(random.within(5..=60));
         let has_session = shape.sessions > u16::from(shape.edges) && shape.spare_blocks == 0;
-        let operates = !shape.sealed && damage.is_none() && has_session;
+        let is_plain = !shape.sealed && damage.is_none();
+        let operates = has_session && (is_plain || Random::new(seed, "erasures", 1).chance(OPERATED));
         let enabled = random.chance(if operates { WITH_OPERATOR } else { WITHOUT });
         enabled.then_some(Self { operator: operates.then_some(every) })
     }

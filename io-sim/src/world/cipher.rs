@@ -128,6 +128,17 @@ impl StandIn {
         older.any(|key| key.sealed(sector))
     }
 
+    /// Decrypts a sector in place if any key of this disk has written it. Its tag and its offset are not checked.
+    pub(crate) fn reveal(&self, sector: &mut [u8; SECTOR]) {
+        let Some(writer) = self.so_far().find(|key| key.sealed(sector)) else { return };
+        let salt = *sector[SALT_AT..].first_chunk().expect("a sector has a trailer");
+        let index = *sector[INDEX_AT..].first_chunk().expect("a sector has a trailer");
+
+        let length = filled(&sector[..PAYLOAD]);
+        let write = OneWrite { key: (writer.node, salt), ledger: &self.ledger };
+        write.flip(u32::from_le_bytes(index), &mut sector[..length]);
+    }
+
     pub(crate) fn ledger(&self) -> &Arc<Ledger> {
         &self.ledger
     }
@@ -262,6 +273,17 @@ mod tests {
         let plain = Place { sealing: None, ..place(&one) };
         seal(plain, 8192, STAMP, &[9; 10], &mut image);
         assert!(!one.sealed(&image));
+    }
+
+    #[test]
+    fn a_sector_under_a_retired_key_is_revealed() {
+        let old = StandIn::new(1, &Ledger::new(1));
+        let mut sector = [0; SECTOR];
+        seal(place(&old), 8192, STAMP, b"erased text", &mut sector);
+        assert!(!sector.starts_with(b"erased text"));
+
+        old.next().alone().reveal(&mut sector);
+        assert!(sector.starts_with(b"erased text"));
     }
 
     #[test]

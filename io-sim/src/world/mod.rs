@@ -311,7 +311,7 @@ impl<'a> World<'a> {
         } else {
             self.add_machines();
             self.add_cluster_users(self.seed);
-            self.pacing = pacing::Pacing::of_servers();
+            self.pacing = pacing::Pacing::of_cluster(self.seed);
         }
         let (binary, nodes) = (self.first_binary(), self.nodes());
         self.processes[..nodes].iter_mut().for_each(|process| process.binary = binary);

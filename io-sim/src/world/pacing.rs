@@ -20,6 +20,9 @@ const PURGES: Ppm = 600_000;
 /// The time in which every simulated shard can complete its purges. Shorter settings put purges among the faults.
 pub(crate) const PURGE_BOUND: Duration = Duration::from_secs(15);
 const PURGE_TIMES: [Duration; 3] = [Duration::from_millis(300), Duration::from_secs(2), PURGE_BOUND];
+/// The share of cluster runs with early purges. With this setting, the last purge falls into the run's quiet phase.
+const CLUSTER_PURGES: Ppm = 400_000;
+const CLUSTER_PURGE_TIME: Duration = Duration::from_secs(9);
 
 /// The default has none of them.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,6 +47,14 @@ impl Pacing {
 
     pub(crate) fn of_servers() -> Self {
         Self { timeouts: ProtocolTimeouts::recommended() }
+    }
+
+    pub(crate) fn of_cluster(seed: u64) -> Self {
+        let mut timeouts = ProtocolTimeouts::recommended();
+        if Random::new(seed, "pacing", 1).chance(CLUSTER_PURGES) {
+            timeouts.purge = CLUSTER_PURGE_TIME;
+        }
+        Self { timeouts }
     }
 
     pub(crate) fn idles(self) -> bool {

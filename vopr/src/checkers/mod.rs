@@ -110,6 +110,7 @@ impl Suite {
                 Box::new(order::Order::default()),
                 Box::new(pages::Pages::default()),
                 Box::new(erasing::Erasing::default()),
+                Box::new(storage::remains::Remains),
                 Box::new(retention::Retention::new(setup)),
                 Box::new(room::Room::new(setup)),
                 Box::new(convergence::Convergence),

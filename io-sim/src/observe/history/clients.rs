@@ -18,6 +18,7 @@ use super::webhooks::WebhookEvent;
 use super::{CallId, UserId};
 use crate::observe::global::{GlobalEvent, REGIONS};
 use crate::observe::record::Record;
+use crate::observe::remains::Remains;
 use crate::observe::tally::Tally;
 use crate::workload::notices::Notice;
 use crate::world::World;
@@ -195,6 +196,8 @@ pub enum ClientEvent {
     Notice(Notice),
     #[doc(hidden)]
     Tally(Tally),
+    #[doc(hidden)]
+    Remains(Box<Remains>),
 }
 
 /// A frame of one of the reference model's clients, or a result of the model.
@@ -234,6 +237,7 @@ impl fmt::Display for ClientEvent {
             Self::Global(region, event) => write!(f, "{}: {event}", REGIONS[*region]),
             Self::Application(event) => event.fmt(f),
             Self::Notice(notice) => write!(f, "operation: {notice:?}"),
+            Self::Remains(remains) => write!(f, "the grids of shard {} are searched", remains.shard.0),
             Self::Tally(tally) => write!(f, "tally: {tally:?}"),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),

@@ -5,6 +5,7 @@ pub mod checkpoint;
 pub mod disk;
 pub mod durability;
 pub mod erasing;
+pub(super) mod remains;
 pub mod retention;
 
 // A path that release 0.1.0 published.
