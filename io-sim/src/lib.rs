@@ -18,7 +18,6 @@ pub mod cluster;
 pub mod disk;
 pub mod drills;
 pub mod faults;
-mod global;
 pub mod nemesis;
 pub mod observe;
 pub mod operator;

@@ -232,9 +232,7 @@ fn attempt(
         };
         let bridge = tigerchat_matrix_scenarios::workload(run);
         let (report, findings) = run.run_with(bridge, &mut observer, Some(&mut clients), watch);
-        // The final state of a run with global rooms is among its events.
-        let has_no_end = run.recipe.plan == Plan::GLOBAL;
-        let verdict = if has_no_end { judge.verdict() } else { judge.finish(report.end.as_ref()) };
+        let verdict = judge.finish(report.end.as_ref());
         let verdict = verdict.and_then(|()| simulator_checks(&report));
         let verdict = verdict.map_err(|violation| losses.explain(violation, &findings.lost_ops));
         Attempt {

@@ -87,7 +87,7 @@ impl Simulation {
 
 /// Fits a seed's configuration to a run with only an application, which chooses its rooms' retention. Only the faults that
 /// the plan names stay.
-pub(super) fn fit(mut drawn: Drawn) -> Drawn {
+pub(crate) fn fit(mut drawn: Drawn) -> Drawn {
     drawn.shape = Shape {
         replicas: 3,
         replication_quorum: 2,

@@ -93,7 +93,7 @@ impl Plan {
     pub fn draw(&self, seed: u64) -> Drawn {
         match drills::sample(self.drills, seed) {
             Some(story) => drills::set_up(Self::CALM.draw(seed), story),
-            None if *self == Self::GLOBAL => crate::global::fit(self.sample_faults(seed), seed),
+            None if *self == Self::GLOBAL => crate::workload::relays::fit(self.sample_faults(seed), seed),
             None if Self::APPLICATIONS.contains(self) => applications::fit(self.sample_faults(seed)),
             None if self.long => long::stretch(self.sample_faults(seed).without_membership_conflicts(), seed),
             None => self.sample_faults(seed).without_membership_conflicts(),

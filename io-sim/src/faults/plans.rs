@@ -130,7 +130,7 @@ impl Plan {
     /// The faults of the swarm plan, while the log wraps dozens of times.
     pub const LONG: Self = Self { name: "long", long: true, drills: 0, ..Self::SWARM };
 
-    /// Three clusters with global rooms. These are the faults within each.
+    /// One shard with global rooms and two peer regions. These are the faults within each region.
     pub const GLOBAL: Self =
         Self { name: "global", crashes: 800_000, power: 600_000, hand_overs: 200_000, ..Self::CALM };
 

@@ -148,6 +148,43 @@ pub enum GlobalEvent {
     Unsettled(String),
     /// At rest, the answers of all surviving regions.
     End(Vec<Audit>),
+    /// The room's shard has a new history, which shares only these events with the one before.
+    #[doc(hidden)]
+    Forked {
+        room: String,
+        kept: Vec<GlobalEvent>,
+    },
+    /// An event of a history that a fork has replaced. Each room numbers its histories from 0.
+    #[doc(hidden)]
+    Abandoned {
+        room: String,
+        history: usize,
+        event: Box<GlobalEvent>,
+    },
+    /// Whether the room's shard has recorded the id of its log, and so would notice a restore or a fork.
+    #[doc(hidden)]
+    NoticesLoss {
+        room: String,
+        notices_loss: bool,
+    },
+    /// A relay has a batch for a peer.
+    #[doc(hidden)]
+    Exported {
+        room: String,
+        to: usize,
+    },
+    /// That batch has the members and settings in place of entries.
+    #[doc(hidden)]
+    StateSent {
+        room: String,
+        to: usize,
+    },
+    /// A peer keeps refusing this region's room as another of that name, and the operator deletes one.
+    #[doc(hidden)]
+    Conflict {
+        room: String,
+        peer: usize,
+    },
 }
 
 impl fmt::Display for GlobalEvent {
@@ -156,6 +193,10 @@ impl fmt::Display for GlobalEvent {
             Self::Acknowledged { method, request, reply } => write!(f, "{method} {request} gets {reply}"),
             Self::ReplicasEnded(_) => f.write_str("the replicas are at rest"),
             Self::End(_) => f.write_str("all copies have been read"),
+            Self::Forked { room, kept } => write!(f, "{room} forks, and keeps {} events", kept.len()),
+            Self::Abandoned { history, event, .. } => {
+                write!(f, "in the abandoned history {history}: {event}")
+            }
             _ => write!(f, "{self:?}"),
         }
     }

@@ -273,7 +273,7 @@ impl World<'_> {
             let protocol = if binary == OLD { Pacing::default() } else { self.pacing }.timeouts;
             match Replica::open_with(&zone, machine, pool, start, protocol, now, &mut effects) {
                 Ok(mut replica) => {
-                    if self.has_agents() || self.region.as_ref().is_some_and(|it| !it.is_alone) {
+                    if self.has_agents() || self.region.is_some() {
                         replica.identify_history();
                     }
                     return (replica, effects);

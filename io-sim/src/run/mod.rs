@@ -83,13 +83,11 @@ impl Simulation {
         clients: Option<&'a mut ClientObserver<'a>>,
         emit: Option<Tell<'a>>,
     ) -> (RunReport, Findings) {
-        if self.recipe.plan == Plan::GLOBAL {
-            return (crate::global::run(&self.recipe, clients), Findings::default());
-        }
         let (recipe, (drawn, cluster)) = (&self.recipe, self.configure());
         let mut world = World::with_cluster(drawn, cluster, recipe.dice, observer);
         world.client_observer = clients;
         world.add_applications(self, application);
+        world.add_relays(recipe);
         world.add_store(recipe.dice);
         if links::sample(&world.drawn, recipe.seed) {
             world.sign_links(recipe.dice);

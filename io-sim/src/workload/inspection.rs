@@ -38,7 +38,6 @@ impl World<'_> {
             self.verify_wipe(place);
             self.report_shares(place);
             self.check_firsts(place);
-            self.inspect_copies(place);
         }
         self.inspect_control_rooms(place);
     }

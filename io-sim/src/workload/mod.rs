@@ -14,6 +14,7 @@ pub(crate) mod keys;
 pub mod notices;
 pub(crate) mod presence;
 pub(crate) mod reads;
+pub(crate) mod relays;
 pub(crate) mod residents;
 pub(crate) mod restrictions;
 pub(crate) mod scripted;

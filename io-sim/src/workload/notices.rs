@@ -40,6 +40,7 @@ impl World<'_> {
         self.cluster.residents.renew_steps();
         self.observe_client(ClientEvent::Notice(notice));
         self.users.views.iter_mut().for_each(|views| views.on_notice(notice));
+        self.notify_relays(notice);
         self.notify_store(notice);
         self.notify_webhooks(notice);
         self.notify_model(notice);

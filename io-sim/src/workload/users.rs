@@ -34,6 +34,7 @@ use crate::workload::greed::Greed;
 use crate::workload::keys::Keys;
 use crate::workload::presence::{Roster, Style};
 use crate::workload::reads::Readers;
+use crate::workload::relays::Relays;
 use crate::workload::tenants;
 use crate::workload::views::Views;
 use crate::workload::webhooks::Webhooks;
@@ -86,6 +87,8 @@ pub struct Users {
     pub(crate) greed: Option<Greed>,
     pub(crate) webhooks: Option<Webhooks>,
     pub(crate) edge_options: EdgeOptions,
+    /// `None` also once it has ended.
+    pub(crate) relays: Option<Box<Relays>>,
     pub(crate) sockets: Sockets,
     pub(crate) random: Random,
     pub operations: u64,
@@ -269,6 +272,7 @@ impl Users {
             interner: Interner::default(),
             erasers: Erasers::new(drawn, seed),
             random: Random::new(seed, "users", 1),
+            relays: None,
             sockets: Sockets::default(),
             operations: 0,
         };
@@ -293,6 +297,7 @@ impl Users {
     pub fn are_done(&self) -> bool {
         self.left == 0
             && self.applications.are_done()
+            && self.relays.is_none()
             && self.users.iter().all(|user| self.is_served(user))
             && self.crowd.as_ref().is_none_or(|crowd| crowd.is_done(&self.users))
             && self.views.as_deref().is_none_or(Views::are_done)
@@ -606,9 +611,6 @@ impl World<'_> {
 
     /// Handles input from a connection.
     pub(crate) fn on_input(&mut self, user: usize, connection: ConnectionId, input: Input<'_>) {
-        if let Some(region) = &mut self.region {
-            return region.receive(connection, &input);
-        }
         if let (Kind::Prober, Input::Bytes(bytes)) = (self.users.users[user].kind, &input) {
             return self.on_probe_output(connection, bytes);
         }

@@ -86,7 +86,7 @@ impl World<'_> {
         }
         if self.users.api.as_ref().is_some_and(|api| api.has_regions) {
             // The model exceeds the limit on the names of a global room's first members.
-            config.limits.frame = 16_384;
+            config.limits.frame = config.limits.frame.max(16_384);
         }
         let (process, mut timeouts) = (&self.processes[place], edge_timeouts());
         timeouts.batch = self.pacing.timeouts.batch;
@@ -183,6 +183,15 @@ impl World<'_> {
                 self.leak.get_or_insert(leak);
             }
         }
+    }
+
+    /// Ends a cluster that has run beside this one, and adds its totals and its digest to the run's.
+    pub(crate) fn absorb(&mut self, mut other: World<'_>) {
+        other.close();
+        self.crashes += other.crashes;
+        self.events += other.events;
+        self.count(12, super::beginning(&other.digest().0), 0);
+        self.leak = self.leak.take().or(other.leak);
     }
 
     /// Handles a replica's fatal error. Panics unless an injected fault or an operator's action explains it.

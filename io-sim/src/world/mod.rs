@@ -43,7 +43,6 @@ use crate::disk::{DiskCounts, Done, Step, Ticket};
 use crate::drills::Drill;
 use crate::faults::Drawn;
 use crate::faults::cluster::Setup;
-use crate::global::region::Region;
 use crate::nemesis::Trouble;
 use crate::nemesis::crash_points::{CrashPoints, Point, Struck, Zone};
 use crate::nemesis::disk_rollback::Snapshot;
@@ -56,7 +55,6 @@ use crate::nemesis::staged::stale_ack::StaleAck;
 use crate::nemesis::staged::stale_primary::StalePrimary;
 use crate::nemesis::torn_writes::TornWrites;
 use crate::observe::durability::Evidence;
-use crate::observe::global::GlobalEvent;
 use crate::observe::histories::{Histories, History};
 use crate::observe::history::clients::ClientObserver;
 use crate::observe::history::{Final, Observation, What};
@@ -68,6 +66,7 @@ use crate::operator::retention::RetentionOperator;
 use crate::operator::upgrade::UpgradeWatch;
 use crate::report::Fate;
 use crate::workload::api::attachments;
+use crate::workload::relays::{self, region::Region};
 use crate::workload::residents;
 use crate::workload::users::Users;
 use crate::workload::webhooks::{self, Attempt};
@@ -366,8 +365,8 @@ impl<'a> World<'a> {
         if self.stopped {
             return;
         }
-        if let Some(region) = &mut self.region {
-            return region.events.push(GlobalEvent::Replica(what));
+        if let Some(region) = self.region.as_ref().filter(|it| it.is_peer()) {
+            return region.observe(what);
         }
         self.situations.observe(&what);
         let seen = Observation { at: self.now, what };
@@ -452,6 +451,7 @@ impl<'a> World<'a> {
         }
         for replica in &mut replicas {
             replica.rooms.retain(|room| !applications::owns(tenants::split(&room.room).0));
+            replica.rooms.retain(|room| tenants::split(&room.room).0 != relays::TENANT);
         }
         for replica in replicas.iter_mut().filter(|_| self.users.api.is_some()) {
             replica.rooms.retain(|room| !api::is_model_room(&room.room));

@@ -90,9 +90,18 @@ impl Queue {
         self.order.push(Reverse(key));
     }
 
+    fn next_key(&self) -> Key {
+        self.order.peek().map_or(self.turn, |Reverse(event)| self.turn.min(*event))
+    }
+
+    /// The time of the next event, or the end of time.
+    pub(crate) fn next_at(&self) -> Instant {
+        self.next_key().at()
+    }
+
     /// Takes the next event, unless that comes after `end`.
     pub(crate) fn next_until(&mut self, end: Instant) -> Option<(Instant, Scheduled)> {
-        let next = self.order.peek().map_or(self.turn, |Reverse(event)| self.turn.min(*event));
+        let next = self.next_key();
         if next == Key::NEVER || next.at() > end {
             return None;
         }

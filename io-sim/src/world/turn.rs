@@ -107,6 +107,7 @@ impl World<'_> {
         if self.is_current(place) {
             self.inspect_for_workloads(place);
         }
+        self.inspect_copies(place);
         self.watch_role(place);
         self.record_head(place);
         self.report_executed(place);

@@ -54,13 +54,6 @@ impl AttachmentStore for Signer {
     }
 }
 
-/// For an application that moves no bytes. Edges sweep only at their start.
-pub(crate) fn without_objects(tenant: TenantId) -> Attachments {
-    let mut settings = Attachments::new(Arc::new(Signer));
-    (settings.sweep, settings.tenants) = (settings.unused, vec![(tenant, AttachmentLimits::default())]);
-    settings
-}
-
 #[derive(Debug)]
 pub(crate) struct Store {
     /// For the model's tenants. Others have the default limits.

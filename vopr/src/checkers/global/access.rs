@@ -3,25 +3,40 @@
 
 use io_sim::observe::global::{GlobalEvent, Id, kind};
 
-use super::copies::Original;
-use super::{Run, require};
+use super::copies::{Original, RoomCopy};
+use super::{Run, excuse, require};
 
 pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(), String> {
     let GlobalEvent::Received { user, room, epoch, seq } = event else { return Ok(()) };
     let Some(copy) = run.regions[region].state.copies.get(room).filter(|it| it.epoch == *epoch) else {
         return Ok(());
     };
+    let Some(removal) = removal_of(run, copy, user, &|_| false).filter(|it| it < seq) else { return Ok(()) };
+
+    // A peer's state brings an admission without its entry.
+    let with_state = removal_of(run, copy, user, &|id| run.was_sent_as_state(region, room, id));
+    require(excuse("global-state-before-entry", with_state.is_none_or(|it| *seq <= it)), || {
+        format!("{user} gets entry {seq} of {copy}, but was removed by entry {removal}")
+    })
+}
+
+/// The sequence since which a user has been excluded. The changes that are `in_state` count without their entries.
+fn removal_of(run: &Run, copy: &RoomCopy, user: &str, in_state: &dyn Fn(Id) -> bool) -> Option<u64> {
     let is_private = copy.room.is_some_and(|it| run.originals[&it].body["kind"] == "private");
     // `None` unless the entry changes this user's role. A user's own step yields to a concurrent change.
     let removes = |change: &Original| {
         let role = change.body["role"]
             .as_str()
-            .filter(|_| change.body["user"] == *user && change.entry.author != *user)?;
+            .filter(|_| change.body["user"] == user && change.entry.author != user)?;
         Some(role == "banned" || (is_private && role == "none"))
     };
-    // Across a gap, an admission arrives without its entry.
-    let admits = |(_, change): (&Id, &Original)| removes(change) == Some(false) && run.may_have_gap();
-    let (mut newest, mut removal) = (Id::default(), None);
+    let admits = |(id, change): (&Id, &Original)| {
+        let is_of_room = change.room.zip(copy.room).is_none_or(|(its, own)| its == own);
+        in_state(*id) && is_of_room && removes(change) == Some(false)
+    };
+
+    let mut newest = Id::default();
+    let mut removal = None;
     for entry in copy.entries.values().filter(|it| it.kind == kind::MEMBER) {
         if let Some(is_out) = removes(&run.originals[&entry.id]).filter(|_| newest < entry.id) {
             removal = removal.filter(|_| !run.originals.range(newest..entry.id).any(admits));
@@ -29,8 +44,5 @@ pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(),
         }
     }
 
-    let Some(removal) = removal.filter(|_| !run.originals.range(newest..).any(admits)) else { return Ok(()) };
-    require(*seq <= removal, || {
-        format!("{user} gets entry {seq} of {copy}, but was removed by entry {removal}")
-    })
+    removal.filter(|_| !run.originals.range(newest..).any(admits))
 }

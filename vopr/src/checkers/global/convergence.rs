@@ -7,7 +7,7 @@ use io_sim::observe::global::{Audit, GlobalEvent, Id, kind};
 use serde_json::{Value, json};
 
 use super::copies::{RoomCopy, body_of, id_of};
-use super::{Run, require};
+use super::{Run, excuse, require};
 
 const SETTINGS: [&str; 6] = ["kind", "title", "meta", "slow_mode", "retain_bytes", "home"];
 
@@ -19,7 +19,8 @@ pub(super) fn check(run: &Run, _: usize, event: &GlobalEvent) -> Result<(), Stri
     for audit in audits {
         let copy = run.copy(audit.region, &audit.room);
         let is_deleted = |room| {
-            !run.may_return(room) && run.survivors().any(|it| run.regions[it].state.deleted.contains(&room))
+            run.survivors().any(|it| run.regions[it].state.deleted.contains_key(&room))
+                && !excuse("global-void-deletion", run.may_return(room))
         };
         require(!copy.room.is_some_and(is_deleted), || format!("{copy} has outlived its deletion"))?;
         let messages = copy.merged().filter(|it| it.kind == kind::MESSAGE).map(|it| it.id);

@@ -12,7 +12,7 @@ pub(super) struct Run {
     pub(super) originals: BTreeMap<Id, Original>,
     pub(super) dead: Option<usize>,
     /// The rooms whose deletion was requested, each with the region that was asked.
-    pub(super) condemned: BTreeMap<Id, usize>,
+    pub(super) condemned: BTreeSet<(Id, usize)>,
     /// The entries that have expired in some copy.
     expired: BTreeSet<Id>,
     /// The first entry of each creation, by the room's name and the request. Equal creations make one room.
@@ -25,19 +25,27 @@ pub(super) struct Run {
 pub(super) struct Region {
     pub(super) state: State,
     backups: Vec<State>,
+    /// For each room, the state of each history that a fork has replaced. Only that room's part is kept up to date.
+    abandoned: BTreeMap<String, Vec<State>>,
+    /// It has been restored, or has had a fork.
     pub(super) is_restored: bool,
     /// What it has ever had, and what has ever expired there, also before a restore.
     pub(super) ever_had: BTreeSet<Id>,
     pub(super) ever_expired: BTreeSet<Id>,
     /// What has expired in a copy for which this region had never confirmed a position.
     pub(super) unawaited: BTreeSet<Id>,
+    /// For each room, the entries whose effects a peer's state may have brought.
+    sent_as_state: BTreeMap<String, BTreeSet<Id>>,
 }
 
 /// What a restore brings back.
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
     pub(super) copies: BTreeMap<String, RoomCopy>,
-    pub(super) deleted: BTreeSet<Id>,
+    /// The deleted rooms with their names.
+    pub(super) deleted: BTreeMap<Id, String>,
+    /// The rooms whose shard would not notice a restore or a fork.
+    pub(super) unguarded: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -119,11 +127,9 @@ impl Run {
         (0..REGIONS.len()).filter(|it| Some(*it) != self.dead)
     }
 
-    /// Whether a copy lacks an entry, although it retains the entry's target and could still get it after any restore.
-    pub(super) fn misses(&self, region: usize, copy: &RoomCopy, id: Id) -> bool {
-        !copy.seqs.contains_key(&id)
-            && !self.is_gone(region, id)
-            && self.originals[&id].needs().is_none_or(|it| copy.get(it).is_some())
+    /// Whether a copy lacks an entry, although it retains the entry's target.
+    pub(super) fn lacks(&self, copy: &RoomCopy, id: Id) -> bool {
+        !copy.seqs.contains_key(&id) && self.originals[&id].needs().is_none_or(|it| copy.get(it).is_some())
     }
 
     /// Whether a region may get an entry's successors from a peer that no longer has it, or has dropped it with its target.
@@ -134,32 +140,70 @@ impl Run {
 
     /// Whether a room was deleted by the dead region. A region that has detached that one brings the room back.
     pub(super) fn may_return(&self, room: Id) -> bool {
-        self.condemned.get(&room).is_some_and(|it| Some(*it) == self.dead)
+        self.dead.is_some_and(|dead| self.condemned.contains(&(room, dead)))
     }
 
     fn has_lost_entries(&self, region: usize) -> bool {
         let Region { is_restored, state, .. } = &self.regions[region];
-        *is_restored || state.deleted.iter().any(|it| self.may_return(*it))
+        *is_restored || state.deleted.keys().any(|it| self.may_return(*it))
     }
 
     /// Retention waits neither for a dead region, nor for one that has never had the room or later loses the entry.
-    fn is_gone(&self, region: usize, id: Id) -> bool {
+    pub(super) fn is_gone(&self, region: usize, id: Id) -> bool {
         ((self.has_lost_entries(region) || self.dead == Some(region)) && self.expired.contains(&id))
             || self.regions[region].unawaited.contains(&id)
     }
 
-    /// Whether a copy may have been sent the members and settings in place of entries.
-    pub(super) fn may_have_gap(&self) -> bool {
-        let has_losses =
-            (0..REGIONS.len()).any(|it| self.has_lost_entries(it) || !self.regions[it].unawaited.is_empty());
-        self.has_grown || (!self.expired.is_empty() && (has_losses || self.has_erased_expired_settings()))
+    /// Whether a peer that knew of an entry has sent its members and settings to this copy.
+    pub(super) fn was_sent_as_state(&self, region: usize, room: &str, id: Id) -> bool {
+        self.regions[region].sent_as_state.get(room).is_some_and(|it| it.contains(&id))
     }
 
-    /// A copy in which they have expired clears their texts without an entry, and its peers then read its state.
-    fn has_erased_expired_settings(&self) -> bool {
-        let erasures = self.originals.values().filter(|it| it.entry.kind == kind::ERASURE);
-        let mut targets = erasures.filter_map(|it| it.target);
-        targets.any(|it| self.expired.contains(&it) && self.originals[&it].entry.kind == kind::SETTINGS)
+    /// Exchanges a region's state with that of an abandoned history.
+    pub(super) fn swap_history(&mut self, region: usize, room: &str, history: usize) {
+        let Region { state, abandoned, .. } = &mut self.regions[region];
+        std::mem::swap(state, &mut abandoned.get_mut(room).expect("the room has forked")[history]);
+    }
+
+    fn fork(&mut self, at: usize, room: &str, kept: &[GlobalEvent]) {
+        let Region { state, abandoned, is_restored, .. } = &mut self.regions[at];
+        abandoned.entry(room.into()).or_default().push(state.clone());
+        *is_restored = true;
+
+        state.copies.remove(room);
+        state.deleted.retain(|_, name| name != room);
+        state.unguarded.remove(room);
+        kept.iter().for_each(|event| self.apply(at, event));
+    }
+
+    fn send_state(&mut self, from: usize, room: &str, to: usize) {
+        let source = &self.regions[from];
+        let passed_on = source.sent_as_state.get(room).into_iter().flatten();
+        let known = Vec::from_iter(source.ever_had.iter().chain(passed_on).copied());
+        self.regions[to].sent_as_state.entry(room.into()).or_default().extend(known);
+    }
+
+    fn store(&mut self, at: usize, room: &str, entry: &Entry) {
+        let region = &mut self.regions[at];
+        let copy = region.state.copies.get_mut(room).expect("it was created");
+        let mut request = body_of(entry);
+        let creation = request.get("members").is_some().then(|| {
+            request["home"].take();
+            *self.creations.entry(format!("{room} {request}")).or_insert(entry.id)
+        });
+        self.has_grown |= creation.is_none() && request.get("regions").is_some();
+
+        let original = self.originals.entry(entry.id).or_insert_with(|| Original {
+            entry: entry.clone(),
+            body: body_of(entry),
+            room: copy.room.or(creation),
+            target: copy.target_of(entry),
+            before: copy.seqs.keys().copied().collect(),
+        });
+        copy.room = copy.room.or(original.room);
+        copy.seqs.insert(entry.id, entry.seq);
+        copy.entries.insert(entry.seq, entry.clone());
+        region.ever_had.insert(entry.id);
     }
 
     pub(super) fn apply(&mut self, at: usize, event: &GlobalEvent) {
@@ -172,25 +216,7 @@ impl Run {
                     .insert(room.clone(), RoomCopy { name, epoch: *epoch, first: 1, ..RoomCopy::default() });
             }
             GlobalEvent::Appended { room, entry } | GlobalEvent::Rewritten { room, entry } => {
-                let copy = copies.get_mut(room).expect("it was created");
-                let mut request = body_of(entry);
-                let creation = request.get("members").is_some().then(|| {
-                    request["home"].take();
-                    *self.creations.entry(format!("{room} {request}")).or_insert(entry.id)
-                });
-                self.has_grown |= creation.is_none() && request.get("regions").is_some();
-
-                let original = self.originals.entry(entry.id).or_insert_with(|| Original {
-                    entry: entry.clone(),
-                    body: body_of(entry),
-                    room: copy.room.or(creation),
-                    target: copy.target_of(entry),
-                    before: copy.seqs.keys().copied().collect(),
-                });
-                copy.room = copy.room.or(original.room);
-                copy.seqs.insert(entry.id, entry.seq);
-                copy.entries.insert(entry.seq, entry.clone());
-                region.ever_had.insert(entry.id);
+                self.store(at, room, entry);
             }
             GlobalEvent::Trimmed { room, first } => {
                 let copy = copies.get_mut(room).expect("it was created");
@@ -217,12 +243,19 @@ impl Run {
                 self.condemned.extend(copies[room].room.map(|it| (it, at)));
             }
             GlobalEvent::Deleted { room } => {
-                region.state.deleted.extend(copies.remove(room).and_then(|it| it.room));
+                let deleted = copies.remove(room).and_then(|it| it.room);
+                region.state.deleted.extend(deleted.map(|id| (id, room.clone())));
             }
             GlobalEvent::BackedUp => region.backups.push(region.state.clone()),
             GlobalEvent::Restored { backup } => {
                 (region.state, region.is_restored) = (region.backups[*backup].clone(), true);
             }
+            GlobalEvent::Forked { room, kept } => self.fork(at, room, kept),
+            GlobalEvent::NoticesLoss { room, notices_loss: true } => {
+                drop(region.state.unguarded.remove(room))
+            }
+            GlobalEvent::NoticesLoss { room, .. } => drop(region.state.unguarded.insert(room.clone())),
+            GlobalEvent::StateSent { room, to } => self.send_state(at, room, *to),
             GlobalEvent::Fault(Fault::Death) => self.dead = Some(at),
             _ => {}
         }

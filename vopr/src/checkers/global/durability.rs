@@ -4,7 +4,7 @@
 use io_sim::observe::global::{GlobalEvent, REGIONS};
 
 use super::copies::number;
-use super::{Run, require};
+use super::{Run, excuse, require};
 
 pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(), String> {
     match event {
@@ -25,7 +25,7 @@ pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(),
         }
         GlobalEvent::Deleted { room } => {
             let copy = run.copy(region, room);
-            require(copy.room.is_none_or(|it| run.condemned.contains_key(&it)), || {
+            require(copy.room.is_none_or(|id| run.condemned.iter().any(|(room, _)| *room == id)), || {
                 format!("{copy} is deleted without a request")
             })
         }
@@ -34,7 +34,10 @@ pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(),
                 let copy = run.copy(audit.region, &audit.room);
                 let other = run.regions[peer].state.copies.get(&audit.room);
                 let other = other.ok_or_else(|| format!("{copy} has no copy in {}", REGIONS[peer]))?;
-                if let Some(entry) = copy.entries.values().find(|it| run.misses(peer, other, it.id)) {
+                let mut lacking = copy.entries.values().filter(|it| run.lacks(other, it.id));
+                if let Some(entry) =
+                    lacking.find(|it| !excuse("global-expired-entry", run.is_gone(peer, it.id)))
+                {
                     return Err(format!("{other} lacks {entry:?} of {copy}"));
                 }
             }

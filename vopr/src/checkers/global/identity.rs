@@ -1,11 +1,24 @@
-//! The `global-identity` checker (I77): an id occurs once in a copy, and stands for the same entry in all of them.
+//! The `global-identity` checker (I77): an id occurs once in a copy, and stands for the same entry in all of them. Only
+//! rooms that were created apart are in conflict.
 
-use io_sim::observe::global::{GlobalEvent, kind};
+use io_sim::observe::global::{Entry, GlobalEvent, REGIONS, kind};
 
-use super::{Run, require};
+use super::{Run, excuse, require};
 
 pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(), String> {
-    let GlobalEvent::Appended { room, entry } = event else { return Ok(()) };
+    match event {
+        GlobalEvent::Appended { room, entry } => check_entry(run, region, room, entry),
+        GlobalEvent::Conflict { room, peer } => {
+            let [own, theirs] = [region, *peer].map(|it| run.regions[it].state.copies.get(room)?.room);
+            require(excuse("global-rival-rooms", own.is_none() || own != theirs), || {
+                format!("{} refuses {} as another room of that name", REGIONS[*peer], run.copy(region, room))
+            })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_entry(run: &Run, region: usize, room: &str, entry: &Entry) -> Result<(), String> {
     let (copy, id) = (run.copy(region, room), entry.id);
     if let Some(seq) = copy.seqs.get(&id) {
         return Err(format!("{copy} has {id:?} as entries {seq} and {}", entry.seq));

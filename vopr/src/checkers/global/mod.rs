@@ -43,11 +43,19 @@ const CHECKS: [(&str, Check); 10] = [
     ("global-convergence", convergence::check),
 ];
 
+/// Counts a use of an exception if it applies, and returns whether it does.
+fn excuse(exception: &'static str, applies: bool) -> bool {
+    if applies {
+        crate::exceptions::note(exception);
+    }
+    applies
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Suite {
     run: Run,
     withholding: withholding::Withholding,
-    /// For each region's current cluster, the checkers that compare its replicas.
+    /// For each peer's current cluster, the checkers of its replica.
     replicas: [Option<[Box<dyn Checker>; 4]>; REGIONS.len()],
 }
 
@@ -62,15 +70,27 @@ impl Suite {
                 return self.replicas(region).try_for_each(|it| it.finish(end));
             }
             GlobalEvent::Restored { .. } => self.replicas[region] = None,
+            GlobalEvent::Abandoned { room, history, event } => {
+                self.run.swap_history(region, room, *history);
+                let verdict = self.check_copies(region, event);
+                self.run.swap_history(region, room, *history);
+                verdict?;
+            }
             _ => {}
         }
+
+        self.check_copies(region, event)?;
+        self.withholding
+            .observe(&self.run, region, event)
+            .map_err(|what| Violation { checker: "global-withholding", what })
+    }
+
+    fn check_copies(&mut self, region: usize, event: &GlobalEvent) -> Result<(), Violation> {
         for (checker, check) in CHECKS {
             check(&self.run, region, event).map_err(|what| Violation { checker, what })?;
         }
         self.run.apply(region, event);
-        self.withholding
-            .observe(&self.run, region, event)
-            .map_err(|what| Violation { checker: "global-withholding", what })
+        Ok(())
     }
 
     fn replicas(&mut self, region: usize) -> impl Iterator<Item = &mut Box<dyn Checker>> {

@@ -4,7 +4,7 @@
 use io_sim::observe::global::{Entry, GlobalEvent};
 
 use super::copies::{RoomCopy, id_of};
-use super::{Run, require};
+use super::{Run, excuse, require};
 
 pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(), String> {
     match event {
@@ -32,14 +32,14 @@ fn check_place(
         return later.next().map_or(Ok(()), |it| Err(format!("{copy} writes {id:?} after it has {it:?}")));
     };
     let effect = later.find(|it| run.originals[it].before.binary_search(&id).is_ok());
-    if let Some(effect) = effect.filter(|_| !run.may_be_late(region, id)) {
+    if let Some(effect) = effect.filter(|_| !excuse("global-late-entry", run.may_be_late(region, id))) {
         return Err(format!("{copy} gets {id:?} after {effect:?}, whose region had it"));
     }
     // A copy that is detached can add an entry and expire it before it is inspected.
     if run.dead == Some(region) && copy.entries.len() as u64 + 1 < seq {
         return Ok(());
     }
-    match original.before.iter().find(|it| run.misses(region, copy, **it) && !run.may_be_late(region, **it)) {
+    match original.before.iter().find(|it| run.lacks(copy, **it) && !run.may_be_late(region, **it)) {
         Some(cause) => {
             Err(format!("{copy} gets {id:?} without {:?}, which its region had", run.originals[cause].entry))
         }

@@ -89,19 +89,41 @@ fn a_ban_counts_only_in_a_copy_that_has_it() {
 #[test]
 fn the_end_of_a_ban_may_precede_its_entry_only_where_state_is_sent() {
     let found = Err("global-access");
-    for (role, erased, verdict) in [("none", 1, Ok(())), ("none", 2, found), ("banned", 1, found)] {
+    // The last source has not had the end of the ban.
+    for (role, from, to, verdict) in
+        [("none", 0, 2, Ok(())), ("banned", 0, 2, found), ("none", 0, 1, found), ("none", 1, 2, found)]
+    {
         let mut history = History::new();
         let change = |role| json!({"user": "bob", "role": role}).to_string();
         (0..3).for_each(|region| history.add(region, 3, kind::MEMBER, &change("banned")).unwrap());
         history.add(0, 4, kind::MEMBER, &change(role)).unwrap();
-        history.trim(1, 3).unwrap();
-        let mut entry = history.0.run.copy(0, ROOM).entries[&erased].clone();
-        entry.body = None;
-        history.see(0, &GlobalEvent::Rewritten { room: ROOM.into(), entry }).unwrap();
-        history.add(0, 5, kind::ERASURE, &json!({"erased": erased.to_string()}).to_string()).unwrap();
+        history.see(from, &GlobalEvent::StateSent { room: ROOM.into(), to }).unwrap();
+
         let received = GlobalEvent::Received { user: "bob", room: ROOM.into(), epoch: 1, seq: 4 };
-        assert_eq!(history.see(2, &received), verdict, "{role}, {erased}");
+        assert_eq!(history.see(2, &received), verdict, "{role}, from {from} to {to}");
     }
+}
+
+#[test]
+fn each_side_of_a_fork_is_judged_by_its_own_entries() {
+    let mut history = History::new();
+    let entries = history.0.run.copy(0, ROOM).entries.clone();
+    let appended = |seq: u64| GlobalEvent::Appended { room: ROOM.into(), entry: entries[&seq].clone() };
+    let kept = vec![GlobalEvent::Created { room: ROOM.into(), epoch: 1 }, appended(1)];
+    history.see(0, &GlobalEvent::Forked { room: ROOM.into(), kept }).unwrap();
+
+    let repeated = GlobalEvent::Abandoned { room: ROOM.into(), history: 0, event: Box::new(appended(2)) };
+    assert_eq!(history.see(0, &repeated), Err("global-identity"));
+    assert_eq!(history.end(|_| ()), Err("global-durability"));
+
+    history.see(0, &appended(2)).unwrap();
+    assert_eq!(history.end(|_| ()), Ok(()));
+}
+
+#[test]
+fn a_conflict_between_copies_of_one_room_is_found() {
+    let conflict = GlobalEvent::Conflict { room: ROOM.into(), peer: 1 };
+    assert_eq!(History::new().see(0, &conflict), Err("global-identity"));
 }
 
 #[test]

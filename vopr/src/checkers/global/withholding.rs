@@ -1,10 +1,10 @@
-//! The `global-withholding` checker (I104): no user reads a restored copy while it has text that an attached peer had erased
-//! before the restore.
+//! The `global-withholding` checker (I104): no user reads a restored or forked copy while it has text that an attached peer
+//! had erased before that loss.
 
 use io_sim::observe::global::{GlobalEvent, Id};
 
 use super::erasure::erased_in;
-use super::{Run, require};
+use super::{Run, excuse, require};
 
 #[derive(Debug, Default)]
 pub(super) struct Withholding {
@@ -18,6 +18,8 @@ struct OwedErasure {
     peer: usize,
     room: String,
     entry: Id,
+    /// The exception under which the copy need not wait for it.
+    exception: Option<&'static str>,
 }
 
 impl OwedErasure {
@@ -32,7 +34,20 @@ impl Withholding {
         match event {
             GlobalEvent::Restored { .. } => {
                 self.owed.retain(|it| !it.involves(region));
-                self.add_owed(run, region);
+                run.regions[region].state.copies.keys().for_each(|room| self.add_owed(run, region, room));
+            }
+            GlobalEvent::Forked { room, .. } => {
+                self.owed.retain(|it| !it.involves(region) || it.room != *room);
+                self.add_owed(run, region, room);
+            }
+            GlobalEvent::Abandoned { event, .. } => {
+                // The waiting copy cannot tell that this head is not the peer's current one.
+                let GlobalEvent::Exported { room, to } = &**event else { return Ok(()) };
+                for owed in
+                    self.owed.iter_mut().filter(|it| (it.region, it.peer, &it.room) == (*to, region, room))
+                {
+                    owed.exception = Some("global-abandoned-peer");
+                }
             }
             GlobalEvent::Deleted { room } => self.owed.retain(|it| !it.involves(region) || it.room != *room),
             GlobalEvent::Received { room, .. } => return self.check_read(run, region, room),
@@ -41,21 +56,25 @@ impl Withholding {
         Ok(())
     }
 
-    fn add_owed(&mut self, run: &Run, region: usize) {
-        for (room, copy) in &run.regions[region].state.copies {
-            // A backup may not know of a region that was added.
-            let is_known =
-                |peer: &usize| *peer != region && (!run.has_grown || copy.confirmed.contains(peer));
-            for peer in run.survivors().filter(is_known) {
-                let Some(theirs) = run.regions[peer].state.copies.get(room) else { continue };
-                let entries = erased_in(run, theirs).filter(|id| copy.get(*id).is_some());
-                self.owed.extend(entries.map(|entry| OwedErasure {
-                    region,
-                    peer,
-                    room: room.clone(),
-                    entry,
-                }));
-            }
+    fn add_owed(&mut self, run: &Run, region: usize, room: &str) {
+        let Some(copy) = run.regions[region].state.copies.get(room) else { return };
+        // A backup may not know of a region that was added.
+        let is_known = |peer: &usize| *peer != region && (!run.has_grown || copy.confirmed.contains(peer));
+
+        for peer in run.survivors().filter(is_known) {
+            let Some(theirs) = run.regions[peer].state.copies.get(room) else { continue };
+            let is_unguarded =
+                [region, peer].iter().any(|it| run.regions[*it].state.unguarded.contains(room));
+            let exception = is_unguarded.then_some("global-unrecorded-history");
+
+            let entries = erased_in(run, theirs).filter(|id| copy.get(*id).is_some());
+            self.owed.extend(entries.map(|entry| OwedErasure {
+                region,
+                peer,
+                room: room.into(),
+                entry,
+                exception,
+            }));
         }
     }
 
@@ -64,7 +83,10 @@ impl Withholding {
             let copy = run.copy(region, room);
             let is_erased = copy.get(owed.entry).is_none_or(|it| it.body.is_none());
             let may_be_detached = run.dead.is_some_and(|dead| owed.involves(dead));
-            require(is_erased || may_be_detached, || format!("{copy} is read, although it lacks {owed:?}"))?;
+            let is_excused = || owed.exception.is_some_and(|it| excuse(it, true));
+            require(is_erased || may_be_detached || is_excused(), || {
+                format!("{copy} is read, although it lacks {owed:?}")
+            })?;
         }
         Ok(())
     }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::Value;
+use data_encoding::BASE64URL_NOPAD;
+use serde_json::{Value, json};
 use tigerchat_core::types::Instant;
 use tigerchat_relay_core::{Link, Output, Side};
 
 use super::clients::number;
-use super::wan::{CONNECT, Socket};
-use super::{REDIAL, Run};
+use super::wan::{CONNECT, PipeId};
+use super::{REDIAL, Relays};
 use crate::observe::global::{Fault, GlobalEvent, REGIONS};
 
 #[derive(Debug)]
@@ -18,11 +19,11 @@ pub(super) struct Relay {
     ends: [usize; 2],
     host: usize,
     link: Link,
-    sockets: [Option<Socket>; 2],
+    pipes: [Option<PipeId>; 2],
     is_connected: [bool; 2],
     pub(super) dials_at: Instant,
-    /// The rooms of the confirmations that it has sent, by the ids of those commands.
-    confirming: BTreeMap<u64, String>,
+    /// The rooms of its commands in flight, by their ids.
+    rooms: BTreeMap<u64, String>,
 }
 
 impl Relay {
@@ -37,36 +38,54 @@ impl Relay {
             ends,
             host,
             link,
-            sockets: [None; 2],
+            pipes: [None; 2],
             is_connected: [false; 2],
             dials_at,
-            confirming: BTreeMap::new(),
+            rooms: BTreeMap::new(),
         }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.link.deadline().map(|it| Instant(0).after(it))
     }
 }
 
-impl Run<'_> {
+/// Whether a batch that ends at this position has members and settings in place of entries. The layout is in
+/// `docs/reference/global-format.md`.
+fn ends_in_state(position: &str) -> bool {
+    let bytes = BASE64URL_NOPAD.decode(position.as_bytes()).expect("a position is base64url");
+    let sequence = &bytes[8..16];
+    let chain = &bytes[17..24];
+    sequence == [0; 8] || chain == [u8::MAX; 7]
+}
+
+impl Relays {
+    pub(super) fn restart_relays(&mut self) {
+        (0..self.relays.len()).for_each(|at| self.crash_relay(at, REDIAL));
+    }
+
     pub(super) fn crash_relay(&mut self, at: usize, down: Duration) {
-        let Relay { ends, host, sockets, .. } = self.relays[at];
+        let Relay { ends, host, pipes, .. } = self.relays[at];
         self.relays[at] = Relay::new(ends, host, self.now.after(down));
-        sockets.into_iter().flatten().for_each(|socket| self.send(socket, None));
+        pipes.into_iter().flatten().for_each(|pipe| self.send(pipe, None));
         self.record(ends[0], GlobalEvent::Fault(Fault::RelayCrash { to: ends[1] }));
     }
 
     pub(super) fn run_relay(&mut self, at: usize) {
         let now = self.elapsed();
         for side in [Side::Source, Side::Destination] {
-            let Relay { ends, host, sockets, dials_at, .. } = self.relays[at];
+            let Relay { ends, host, pipes, dials_at, .. } = self.relays[at];
             let region = ends[side as usize];
-            if sockets[side as usize].is_none() && dials_at <= self.now && self.sites[region].is_upgraded {
-                self.relays[at].sockets[side as usize] = Some(self.connect(host, region, "demo-relay:relay"));
+            if pipes[side as usize].is_none() && dials_at <= self.now {
+                let claims = json!({"sub": "relay", "server": true, "relay": true});
+                self.relays[at].pipes[side as usize] = Some(self.connect(host, region, claims));
             }
-            while let Some(frame) = self.relays[at].sockets[side as usize].and_then(|it| self.receive(it)) {
+            while let Some(frame) = self.relays[at].pipes[side as usize].and_then(|it| self.receive(it)) {
                 let (frame, text) = frame.unwrap_or_default();
                 self.record_refusal(region, &frame, || {
                     format!("relay {}>{}", REGIONS[ends[0]], REGIONS[ends[1]])
                 });
-                self.record_confirmation(at, &frame);
+                self.note_reply(at, side, &frame);
                 let relay = &mut self.relays[at];
                 match frame["connect"]["cluster"].as_str() {
                     Some(cluster) => {
@@ -84,31 +103,38 @@ impl Run<'_> {
         }
     }
 
-    /// Reports a successful confirmation, unless its region has been restored since.
-    fn record_confirmation(&mut self, at: usize, reply: &Value) {
-        let Relay { ends: [from, peer], sockets: [source, _], .. } = self.relays[at];
-        let room = reply["id"].as_u64().and_then(|id| self.relays[at].confirming.remove(&id));
-        let is_current = source.is_some_and(|(_, restores, _)| restores == self.sites[from].restores);
-        if let Some((room, op)) = room.zip(number(&reply["confirm"]["op"])).filter(|_| is_current) {
-            self.record(from, GlobalEvent::Confirmed { room, peer, op });
+    /// Reports what the checkers and the operator need to know of a reply.
+    fn note_reply(&mut self, at: usize, side: Side, reply: &Value) {
+        let Relay { ends: ends @ [from, peer], pipes, .. } = self.relays[at];
+        let pipe = pipes[side as usize].expect("the reply has come from it");
+        let Some(room) = reply["id"].as_u64().and_then(|id| self.relays[at].rooms.remove(&id)) else {
+            return;
+        };
+
+        if let Some(op) = number(&reply["confirm"]["op"]) {
+            self.record_answer(pipe, &room, GlobalEvent::Confirmed { room: room.clone(), peer, op });
+        } else if reply["error"]["name"] == "room_exists" {
+            self.repair.note_refusal(self.now, room, ends);
+        } else if reply["export"]["batch"].is_string() && side == Side::Source {
+            self.record_answer(pipe, &room, GlobalEvent::Exported { room: room.clone(), to: peer });
+            if reply["export"]["position"].as_str().is_some_and(ends_in_state) {
+                self.record(from, GlobalEvent::StateSent { room, to: peer });
+            }
         }
     }
 
     fn poll_relay(&mut self, at: usize) {
         let now = self.elapsed();
         while let Some(output) = self.relays[at].link.poll(now) {
-            let Relay { ends: [from, to], sockets, .. } = self.relays[at];
+            let Relay { ends: [from, to], pipes, .. } = self.relays[at];
             match output {
                 Output::Send(side, frame) => {
-                    if frame.starts_with(r#"{"confirm""#) {
-                        let command: Value = serde_json::from_str(&frame).expect("it is JSON");
-                        let room = command["confirm"]["room"].as_str().map(String::from);
-                        self.relays[at].confirming.extend(command["id"].as_u64().zip(room));
-                    }
-                    self.send(
-                        sockets[side as usize].expect("a link sends only while connected"),
-                        Some(frame),
-                    );
+                    let command: Value = serde_json::from_str(&frame).expect("it is JSON");
+                    let room = ["export", "import", "confirm"]
+                        .into_iter()
+                        .find_map(|it| command[it]["room"].as_str());
+                    self.relays[at].rooms.extend(command["id"].as_u64().zip(room.map(String::from)));
+                    self.send(pipes[side as usize].expect("a link sends only while connected"), Some(frame));
                 }
                 Output::Reconnect(side) => self.disconnect_relay(at, side),
                 Output::Report(it) => self.record(from, GlobalEvent::Relay { to, report: format!("{it:?}") }),
@@ -120,7 +146,7 @@ impl Run<'_> {
         let (now, relay) = (self.elapsed(), &mut self.relays[at]);
         relay.link.disconnected(now, side);
         (relay.is_connected[side as usize], relay.dials_at) = (false, self.now.after(REDIAL));
-        relay.sockets[side as usize].take().into_iter().for_each(|socket| self.send(socket, None));
+        relay.pipes[side as usize].take().into_iter().for_each(|pipe| self.send(pipe, None));
     }
 
     /// Fails if a relay between two reachable regions has work left.

@@ -1,15 +1,16 @@
 //! What the users and the operator do in global rooms.
 //!
-//! Invariant: rooms of one name that are created independently are equal, because others would never merge. A room is created again
-//! only by the cluster that has just deleted it, and that one then neither dies nor is restored.
+//! Invariant: rooms of one name that are created at once are equal, because others would never merge. A room is created again
+//! only by its home, after a deletion or when all regions have lost it.
 
 use serde_json::{Value, json};
 
-use super::Run;
-use super::clients::{MENTIONED, OPERATOR, USERS};
-use crate::observe::global::{Entry, REGIONS, kind};
+use super::clients::{ClientId, MENTIONED, OPERATOR, USERS};
+use super::{OWN, Relays, TENANT};
+use crate::observe::global::{Entry, GlobalEvent, REGIONS, kind};
 use crate::world::random::Random;
 
+pub(super) const ROOMS: [&str; 2] = ["world", "team"];
 /// Writes aim at the newest entries, so that regions often choose the same.
 const RECENT: usize = 4;
 
@@ -19,13 +20,15 @@ pub(super) struct Room {
     /// The region that was last known as its home.
     pub(super) home: usize,
     /// The region that is to create it.
-    pub(super) creator: Option<usize>,
-    pub(super) start: Start,
+    creator: Option<usize>,
+    /// Its deletion has not been requested, or it is to be created again.
+    is_wanted: bool,
+    start: Start,
 }
 
 /// How a room is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Start {
+enum Start {
     Ordinary,
     /// The operator adds this region later.
     Without(usize),
@@ -35,19 +38,47 @@ pub(super) enum Start {
 
 impl Room {
     pub(super) fn sample(random: &mut Random) -> Vec<Self> {
-        let names = &["world", "team"][..*random.pick(&[1, 1, 2])];
+        let names = &ROOMS[..*random.pick(&[1, 1, 2])];
         let homes = names.iter().map(|name| (name, random.index(REGIONS.len())));
-        homes.map(|(name, home)| Self { name, home, creator: Some(home), start: Start::Ordinary }).collect()
+        homes
+            .map(|(name, home)| Self {
+                name,
+                home,
+                creator: Some(home),
+                is_wanted: true,
+                start: Start::Ordinary,
+            })
+            .collect()
     }
 }
 
-impl Run<'_> {
+impl Relays {
+    pub(super) fn choose_starts(&mut self) {
+        // Equal creations stay apart if one is deleted or detached before they meet, or is of release 3.
+        let can_merge = self.schedule.keeps_copies && !self.has_upgrade;
+        for room in &mut self.rooms {
+            let other = (room.home + 1 + self.random.index(2)) % REGIONS.len();
+            // The manual has a region upgraded before it is added.
+            let can_be_added = other != OWN || !self.has_upgrade;
+            room.start = match self.random.index(4) {
+                0 if can_be_added => Start::Without(other),
+                1 if can_merge => Start::AlsoIn(other),
+                _ => Start::Ordinary,
+            };
+        }
+    }
+
     pub(super) fn create_rooms(&mut self) {
         for at in 0..self.rooms.len() {
+            let Room { name, home, is_wanted, .. } = self.rooms[at];
+            if is_wanted && !(0..REGIONS.len()).any(|region| self.has_room(region, name)) {
+                self.rooms[at].creator.get_or_insert(home);
+            }
+
             let Room { name, creator: Some(region), start, .. } = self.rooms[at] else { continue };
             if self.has_room(region, name) {
                 self.rooms[at].creator = None;
-            } else if self.client((region, USERS[0])).calls.values().all(|it| it.0 != "room_create") {
+            } else if self.client((region, USERS[0])).calls.values().all(|it| it.method != "room_create") {
                 let regions = (0..REGIONS.len()).filter(|it| *it == region || start != Start::Without(*it));
                 let mut request = json!({
                     "room": name,
@@ -67,14 +98,23 @@ impl Run<'_> {
         }
     }
 
-    pub(super) fn has_room(&mut self, region: usize, room: &str) -> bool {
-        self.sites[region].world.region().copies.rooms.contains_key(room)
+    pub(super) fn has_room(&self, region: usize, room: &str) -> bool {
+        self.copies(region).borrow().copy(room).is_some()
+    }
+
+    pub(super) fn delete_room(&mut self, client @ (region, _): ClientId, room: &str) {
+        if self.has_room(region, room) {
+            self.room(room).is_wanted = false;
+            self.record(region, GlobalEvent::DeletionRequested { room: room.into() });
+            self.call(client, "room_delete", json!({"room": room}));
+        }
     }
 
     pub(super) fn note_write(&mut self, region: usize, method: &str, room: &str) {
         if method == "room_delete" && self.random.chance(600_000) {
-            self.recreator = Some(region);
-            self.room(room).creator = Some(region);
+            let room = self.room(room);
+            room.creator = Some(region);
+            room.is_wanted = true;
         }
     }
 
@@ -85,36 +125,36 @@ impl Run<'_> {
     /// Takes the operator's next step, given a surviving region's `room_info`.
     pub(super) fn manage_regions(&mut self, region: usize, room: &str, info: &Value) {
         self.room(room).home = REGIONS.iter().position(|it| info["home"] == *it).expect("a room has a home");
+        let Some(mut request) = self.missing_change(region, info) else { return };
 
-        let peers = || info["peers"].as_array().into_iter().flatten();
-        let is_missing =
-            |other: &usize| *other != region && peers().all(|it| it["region"] != REGIONS[*other]);
-        let missing = self.survivors().into_iter().find(is_missing);
-        match missing.filter(|_| info["home"] == REGIONS[region] && self.dead != Some(region)) {
-            Some(new) => {
-                let attached =
-                    peers().filter(|it| it["detached"] != true).filter_map(|it| it["region"].as_str());
-                let regions = Vec::from_iter(attached.chain([REGIONS[region], REGIONS[new]]));
-                self.call((region, OPERATOR), "room_update", json!({"room": room, "regions": regions}));
-            }
-            None => self.detach_dead_region(region, room, info),
+        // Two regions may each name a new home, in the same update or in the next.
+        if request["detach"] == info["home"] && self.random.chance(500_000) {
+            request["home"] = REGIONS[region].into();
         }
+        request["room"] = room.into();
+        self.call((region, OPERATOR), "room_update", request);
     }
 
-    /// Two regions may each name a new home.
-    fn detach_dead_region(&mut self, region: usize, room: &str, info: &Value) {
-        let Some(dead) = self.dead.filter(|it| *it != region).map(|it| REGIONS[it]) else { return };
-        let mut peers = info["peers"].as_array().into_iter().flatten();
-        let is_attached = peers.any(|it| it["region"] == dead && it["detached"] != true);
-        let request = match (is_attached, info["home"] == dead) {
-            (true, true) if self.random.chance(500_000) => {
-                json!({"room": room, "detach": dead, "home": REGIONS[region]})
+    /// The next update that the regions of a copy need.
+    pub(super) fn missing_change(&self, region: usize, info: &Value) -> Option<Value> {
+        if self.dead == Some(region) {
+            return None;
+        }
+        let peers = || info["peers"].as_array().into_iter().flatten();
+        let attached = peers().filter(|it| it["detached"] != true).filter_map(|it| it["region"].as_str());
+
+        let is_missing =
+            |other: &usize| *other != region && peers().all(|it| it["region"] != REGIONS[*other]);
+        let missing =
+            self.survivors().into_iter().find(is_missing).filter(|_| info["home"] == REGIONS[region]);
+        match (self.dead.map(|it| REGIONS[it]), missing) {
+            (Some(dead), _) if attached.clone().any(|it| it == dead) => Some(json!({"detach": dead})),
+            (Some(dead), _) if info["home"] == dead => Some(json!({"home": REGIONS[region]})),
+            (_, Some(new)) => {
+                Some(json!({"regions": Vec::from_iter(attached.chain([REGIONS[region], REGIONS[new]]))}))
             }
-            (true, _) => json!({"room": room, "detach": dead}),
-            (false, true) => json!({"room": room, "home": REGIONS[region]}),
-            (false, false) => return,
-        };
-        self.call((region, OPERATOR), "room_update", request);
+            (_, None) => None,
+        }
     }
 
     /// Makes one random call.
@@ -186,8 +226,10 @@ impl Run<'_> {
 
     /// The sequence and the author of an entry of this kind in a region's copy.
     fn target(&mut self, region: usize, room: &str, kind: u64) -> Option<(String, &'static str)> {
-        let entries = self.sites[region].world.region().copies.rooms[room].entries.iter().rev();
         let reach = *self.random.pick(&[1, RECENT, RECENT, 4 * RECENT]);
+        let copies = self.copies(region).clone();
+        let copies = copies.borrow();
+        let entries = copies.copy(room)?.entries.iter().rev();
         let recent: Vec<&Entry> =
             entries.filter(|it| it.kind == kind && it.body.is_some()).take(reach).collect();
         let entry = (!recent.is_empty()).then(|| self.random.pick(&recent))?;
@@ -203,7 +245,9 @@ impl Run<'_> {
         request
     }
 
+    /// A text with a mark that is unique in the run.
     fn text(&mut self) -> String {
-        format!("{:010x}", self.random.below(1 << 40))
+        self.texts += 1;
+        format!("mtext-{}-{:06}.", TENANT.0, self.texts)
     }
 }

@@ -1,0 +1,118 @@
+//! The times of the workload's calls and of the faults between regions.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use tigerchat_core::types::Instant;
+
+use super::OWN;
+use crate::faults::Drawn;
+use crate::faults::mix::Mix;
+use crate::observe::global::REGIONS;
+use crate::world::random::Random;
+
+/// The bursts of calls that every run has.
+const BURSTS: usize = 20;
+/// Each stage of an operation adds a burst within each of these times, up to a limit for the run.
+const ADDED_WITHIN_MS: [u64; 3] = [300, 1_000, 2_500];
+const ADDED_MAX: usize = 30;
+/// The time by which an operation is expected to prolong the faults.
+const OPERATION: Duration = Duration::from_secs(3);
+/// The longest pause between the steps that are left when the run's cluster heals.
+const LATE_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Long enough for the clients to log in.
+const LOGIN: Duration = Duration::from_millis(30);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Step {
+    Calls,
+    Partition,
+    RelayCrash,
+    /// Of a peer. The run's own cluster is restored by its operator.
+    BackUp(usize),
+    Restore(usize),
+    Death,
+    Deletion,
+    Immutable,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    /// Each with the pause before it.
+    steps: VecDeque<(Duration, Step)>,
+    /// When the last of those steps was due.
+    last_at: Instant,
+    added_bursts: BTreeSet<Instant>,
+    added: usize,
+    /// No region dies, and no room is deleted.
+    pub(super) keeps_copies: bool,
+}
+
+impl Schedule {
+    pub(super) fn sample(drawn: &Drawn, mix: &Mix, random: &mut Random) -> Self {
+        let span = drawn.faulty_for + OPERATION * mix.operations.len() as u32;
+        let mut kinds = vec![Step::Calls; BURSTS];
+        kinds.extend(vec![Step::Partition; random.index(8)]);
+        kinds.extend(vec![Step::RelayCrash; random.index(8)]);
+        kinds.extend(random.chance(250_000).then_some(Step::Death));
+        kinds.extend(random.chance(200_000).then_some(Step::Deletion));
+        let keeps_copies = !kinds.iter().any(|it| matches!(it, Step::Death | Step::Deletion));
+
+        let mut steps = vec![(LOGIN, Step::Calls)];
+        steps.extend(kinds.into_iter().map(|it| (random.duration(&(span / 50..=span)), it)));
+
+        let restores = *random.pick(&[0, 0, 1, 1, 2]);
+        for _ in 0..restores {
+            let peer = OWN + 1 + random.index(REGIONS.len() - 1);
+            let at = random.duration(&(span / 4..=span));
+            // At zero, no room exists yet.
+            let latest = if random.chance(250_000) { Duration::ZERO } else { at };
+            steps.push((random.duration(&(Duration::ZERO..=latest)), Step::BackUp(peer)));
+            steps.push((at, Step::Restore(peer)));
+        }
+
+        // A copy that has lost entries could change an immutable room, and release 3 does not wait for its peers.
+        if keeps_copies && restores == 0 && !mix.forks() && drawn.rolling.is_none() {
+            steps.push((random.duration(&(span / 2..=span)), Step::Immutable));
+        }
+
+        steps.sort();
+        let mut previous = Duration::ZERO;
+        let pauses = steps.into_iter().map(|(at, step)| (at - std::mem::replace(&mut previous, at), step));
+        Self { steps: pauses.collect(), keeps_copies, ..Self::default() }
+    }
+
+    pub(super) fn begin(&mut self, now: Instant) {
+        self.last_at = now;
+    }
+
+    /// Aims calls at a stage of an operation that has just begun.
+    pub(super) fn add_bursts(&mut self, now: Instant, random: &mut Random) {
+        for most in ADDED_WITHIN_MS.into_iter().take(ADDED_MAX - self.added) {
+            self.added_bursts.insert(now.after(Duration::from_millis(random.within(0..=most))));
+            self.added += 1;
+        }
+    }
+
+    pub(super) fn next_at(&self) -> Option<Instant> {
+        let planned = self.steps.front().map(|(pause, _)| self.last_at.after(*pause));
+        planned.into_iter().chain(self.added_bursts.first().copied()).min()
+    }
+
+    pub(super) fn take_due(&mut self, now: Instant, is_healed: bool) -> Option<Step> {
+        if self.added_bursts.first().is_some_and(|at| *at <= now) {
+            self.added_bursts.pop_first();
+            return Some(Step::Calls);
+        }
+
+        let &(pause, step) = self.steps.front()?;
+        let due = self.last_at.after(if is_healed { pause.min(LATE_PAUSE_MAX) } else { pause });
+        if due > now {
+            return None;
+        }
+
+        self.last_at = due;
+        self.steps.pop_front();
+        Some(step)
+    }
+}
