@@ -14,7 +14,7 @@ pub(crate) use self::messages::{erase, target};
 use crate::call::{Answer, Call, When};
 use crate::encryption::{self, DEVICE_WRITES};
 use crate::forks::repeats::OPERATOR;
-use crate::json::Members as _;
+use crate::json::{self, Members as _};
 use crate::people::{People, reports};
 use crate::refusals::Refusals;
 use crate::state::{EDIT, Entry, HANDSHAKE, MESSAGE, Room, State, UsedKey};
@@ -159,7 +159,9 @@ fn judge_repeat(state: &State, used: &UsedKey, write: Write<'_>) -> Verdict {
     }
     let Some(result) = refusals.judge(&write.answer.outcome)? else { return Ok(()) };
     for name in ["op", "index", "time", "seq", "head", "epoch", "chain", "before"] {
-        result.has_known(name, used.result.get(name).filter(|_| result.get(name).is_some()).cloned())?;
+        // A number has another form in Protobuf.
+        let first = used.result.get(name).map(|it| json::number(it).map_or_else(|| it.clone(), Value::from));
+        result.has_known(name, first.filter(|_| result.get(name).is_some()))?;
     }
     result.has_known("duplicate", (call.method != "room_create").then_some(true))
 }
