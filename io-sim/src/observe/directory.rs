@@ -14,7 +14,7 @@ use tigerchat_core::wire::frame::Frame;
 use crate::observe::histories::History;
 use crate::observe::observer::read_room;
 use crate::observe::record::{Entry, FinalNode, FinalReplica, NodeMessage, Record, Snapshot};
-use crate::workload::residents;
+use crate::workload::{residents, restrictions};
 use crate::world::World;
 use crate::world::clock::wall;
 use crate::world::network::Place;
@@ -216,7 +216,9 @@ impl World<'_> {
                 let members = replica.members().ids().collect();
                 node.replicas.push(FinalReplica { shard, id, is_primary, members, chains });
                 let mut blocks = self.blocks_of(shard);
-                for room in chat.rooms().filter(|room| is_primary && residents::owns(room.tenant)) {
+                let of_residents =
+                    chat.rooms().filter(|it| residents::owns(it.tenant) && it.name != restrictions::ROOM);
+                for room in of_residents.filter(|_| is_primary) {
                     let entries = snapshot.rooms.entry((room.tenant, room.name.into())).or_default();
                     read_room(chat, (room.tenant, room.name), &mut blocks, |message| {
                         entries.push(Entry {

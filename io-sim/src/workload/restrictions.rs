@@ -20,7 +20,7 @@ use crate::observe::reconciliation::{NewerMessage, Reconciliation, Restriction, 
 use crate::observe::record::Record;
 use crate::operator::console::Console;
 
-const ROOM: &str = "moderated";
+pub(crate) const ROOM: &str = "moderated";
 const MODERATOR: &str = "moderator";
 const REVOKED_FOR_S: u32 = 3_600;
 /// The time that the mirrors get to copy the first messages.

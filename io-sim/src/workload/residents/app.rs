@@ -343,7 +343,12 @@ impl App {
         let what = format!("{command} in {room}: {failure}");
         if !matches!(
             code_of(failure),
-            Some(ErrorCode::RoomUnknown | ErrorCode::RoomDeleted | ErrorCode::NotMember)
+            Some(
+                ErrorCode::RoomUnknown
+                    | ErrorCode::RoomDeleted
+                    | ErrorCode::EpochMismatch
+                    | ErrorCode::NotMember
+            )
         ) {
             return self.fail(what);
         }
