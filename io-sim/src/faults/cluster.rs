@@ -250,7 +250,7 @@ impl Setup {
         drawn.slow_disk.iter_mut().for_each(|disk| disk.replica = slow as u8);
         let work = &mut drawn.work;
         (work.operations, work.burst) = (work.operations.div_ceil(3), work.burst.min(4));
-        work.think = self.expected_time() * u32::from(work.users * work.burst) / work.operations;
+        work.think = self.expected_time() * u32::from(work.users * work.burst) / work.operations.max(1);
         if !self.has_users {
             (work.users, work.operations, work.line, work.hostile) = (0, 0, false, false);
             (drawn.erasures, drawn.keeping) = (None, None);
