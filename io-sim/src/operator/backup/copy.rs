@@ -65,7 +65,6 @@ impl World<'_> {
         let mut copy = World::with_cluster(self.drawn.clone(), Some(setup), random.u64(), observer);
         copy.config = self.config.clone();
         copy.cluster.setup.other_tenants.clone_from(&self.cluster.setup.other_tenants);
-        copy.users.api = None;
         copy.users.webhooks = None;
         copy.healed = true;
         copy.network.heal_all();

@@ -15,6 +15,7 @@ use tigerchat_core::store::sector::Zone;
 use tigerchat_core::store::superblock::{Birth, ShardConfig, Superblock};
 use tigerchat_core::wire::entry::Digest;
 
+use crate::observe::history::What;
 use crate::world::World;
 use crate::world::network::Place;
 
@@ -116,5 +117,11 @@ impl World<'_> {
         let file = Stopped::read_sealed(sealing, &mut read).expect("a restored file opens");
         assert_eq!(file.executed(), backup.head(), "a restored file ends at its backup's head");
         assert!(backup.state.is_none_or(|it| it == state_of(&file)), "a restore has changed the state");
+
+        // A peer may execute the restored log before this replica has its first turn as a voter.
+        self.observe_at(
+            place,
+            What::Members { replica: self.id_at(place), members: file.superblock.members.clone() },
+        );
     }
 }
