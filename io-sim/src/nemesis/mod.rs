@@ -169,7 +169,7 @@ impl World<'_> {
             // Otherwise all would strike while the directory is being set up.
             let delay = self.random.duration(&(Duration::ZERO..=self.cluster.setup.expected_time()));
             self.after(delay, ClusterEvent::Aim);
-        } else if !self.postpones_crash_points() {
+        } else if !self.is_in_model_phase() {
             self.arm_crash_points();
         }
         if self.cluster.setup.has_faults {

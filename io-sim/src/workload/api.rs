@@ -47,7 +47,7 @@ use crate::world::{Event, World};
 pub(crate) const TENANTS: [TenantId; 2] = [TenantId(4), TenantId(5)];
 const WITH_BOTH: Ppm = 200_000;
 /// The share of the runs that could have it.
-const WITH_MODEL: Ppm = 790_000;
+const WITH_MODEL: Ppm = 900_000;
 /// The share of runs whose edges have peers, so that the model creates global rooms. No relay connects.
 const WITH_REGIONS: Ppm = 200_000;
 /// The share of clients that speak Protobuf.
@@ -145,6 +145,8 @@ impl ApiClients {
         // The model knows only the quotas of release 3.
         let quota = *Random::new(seed, "quota", 0).pick(&USER_QUOTAS);
         let fits = fits && (quota == 0 || drawn.rolling.is_none());
+        // Faults during bootstrap keep most shards from the model's release until they end.
+        let fits = fits && !drawn.timing.troubled_birth;
         (fits && random.chance(WITH_MODEL)).then(|| Self { quota, ..Self::new(drawn, random, users, false) })
     }
 
@@ -314,7 +316,11 @@ impl World<'_> {
         }
 
         self.follow_phases();
-        if self.report_rules() == Release::Earlier && !self.api().migrates {
+        let awaits_rules = match self.report_rules() {
+            Release::Unknown => !self.healed,
+            release => release == Release::Earlier,
+        };
+        if awaits_rules && !self.api().migrates {
             return;
         }
         self.step_gap();

@@ -18,7 +18,7 @@ use crate::auditor::{Auditor, SIGNAL_MAX};
 use crate::call::{Call, Login, Token, WRITES};
 use crate::global::{RELAY_METHODS, changes_regions};
 use crate::people::reports::REPORTS;
-use crate::request::SETTINGS;
+use crate::request::{self, SETTINGS};
 use crate::shards::Floors;
 use crate::state::{MESSAGE, Role, Room, State};
 use crate::{Method, Setup, encryption};
@@ -37,12 +37,28 @@ const ENTRY_MARK: &str = "mtext";
 const FIELD_MARK: &str = "ptext";
 /// A frame is made too large only up to this limit, far below that at which a server stops reading it.
 const SMALL_FRAME: usize = 4096;
+/// The percentage of futile calls that are replaced.
+const CHOSEN_AGAIN: u64 = 75;
 const DAY_MS: u64 = 86_400_000;
 /// The methods that a request of its own cannot have.
 const OF_CONNECTIONS: [&str; 6] = ["refresh", "ping", "status", "subscribe", "unsubscribe", "signal"];
 
 pub(crate) fn is_marked(text: &str) -> bool {
     text.starts_with(ENTRY_MARK) || text.starts_with(FIELD_MARK)
+}
+
+/// Whether a call will be refused for its form, for want of access, or for an entry that does not exist. The other
+/// refusals depend on finer rules, so they are not made rarer.
+fn is_futile(context: Context<'_>, call: &Call) -> bool {
+    if request::refusals(call, context.setup).is_certain() {
+        return call.mistake.is_none();
+    }
+
+    let creates = matches!(call.method, "room_create" | "room_open");
+    match context.state().enter_for(call) {
+        Ok(room) => call.number("seq").or(call.number("parent")) > Some(room.head()),
+        Err(_) => call.gives("room") && !creates,
+    }
 }
 
 fn weight(method: &str) -> u64 {
@@ -267,7 +283,7 @@ impl Generator {
     }
 
     pub(crate) fn choose(&mut self, context: Context<'_>) -> Call {
-        let Context { client, login, .. } = context;
+        let login = context.login;
         self.early_calls = self.early_calls.and(Some(0));
         let floors = if context.is_stateless() { Floors::default() } else { context.floors.clone() };
         if !login.token.is_short()
@@ -276,6 +292,20 @@ impl Generator {
         {
             return self.repeat(Call { login: login.clone(), floors, ..old });
         }
+
+        // Most random calls would be refused, and would build no state.
+        let mut call = self.new_call(context, floors.clone());
+        while is_futile(context, &call) && self.percent(CHOSEN_AGAIN) {
+            call = self.new_call(context, floors.clone());
+        }
+        if call.key().is_some() && call.mistake.is_none() {
+            self.keyed.push(call.clone());
+        }
+        call
+    }
+
+    fn new_call(&mut self, context: Context<'_>, floors: Floors) -> Call {
+        let Context { client, login, .. } = context;
         let room = self.room(context);
         let (method, names) = self.method(context, &room);
         let acts = if login.is_admin() { self.percent(40) } else { self.percent(1) };
@@ -297,9 +327,6 @@ impl Generator {
         }
         if !context.is_stateless() && call.acting.is_none() && self.percent(6) {
             call.mistake = self.spoil(context, &mut call, is_typed);
-        }
-        if call.key().is_some() && call.mistake.is_none() {
-            self.keyed.push(call.clone());
         }
         call
     }

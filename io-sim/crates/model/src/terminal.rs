@@ -64,9 +64,6 @@ impl Visit {
             (format!("login {token} {floors}"), Refusals::default()),
             (format!("join {name}"), entered.err().map(Refusals::only).unwrap_or_default()),
         ]);
-        if generator.percent(20) {
-            script.push_front((format!("join {name}"), Refusals::only("not_connected")));
-        }
         if let Ok(room) = entered {
             if generator.percent(20) {
                 script.push_back((format!("login {token}"), Refusals::only("already_connected")));
@@ -121,7 +118,7 @@ impl Visit {
         let (user, room) = (self.login.user(), &self.room);
         verdict
             .map_err(|it| it.within(format_args!("{user} typed {command:?} for {room} and got {line:?}")))?;
-        if outcome.is_err() && command.starts_with("join") && error_name(line) != Some("not_connected") {
+        if outcome.is_err() && command.starts_with("join") {
             return Ok(Progress::Ended { is_refused: true });
         }
         self.script.pop_front();

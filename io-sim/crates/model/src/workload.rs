@@ -41,6 +41,10 @@ const BACKEND: usize = 3;
 /// Each scene leaves rooms behind. From this one on, a scene waits until the faults have ended.
 const SCENES: u32 = 4;
 const CONNECT_ID: u64 = 1;
+/// The id of a command that is sent before `connect`.
+const PREMATURE_ID: u64 = 1 << 30;
+/// The auditor tries every order of a round's writes.
+const ROUND_WRITES_MAX: usize = 3;
 const MILLISECOND: u64 = 1_000_000;
 /// The longest pause before a write is sent again, or a client connects again.
 const BACKOFF: u64 = 100 * MILLISECOND;
@@ -366,8 +370,8 @@ impl Workload {
     }
 
     fn begin_round(&mut self, now: u64) {
-        let (first, count) =
-            (self.generator.below(CALLERS as u64) as usize, 1 + self.generator.below(3) as usize);
+        let first = self.generator.below(CALLERS as u64) as usize;
+        let count = 2 + self.generator.below(CALLERS as u64 - 1) as usize;
         let first = if self.setup.floods_keys && self.generator.percent(60) { 0 } else { first };
         for index in (first..first + count).map(|index| index % CALLERS) {
             let (client, state) = (&self.clients[index], self.auditor.shards.latest());
@@ -398,7 +402,10 @@ impl Workload {
                 Context { setup, auditor, client: index, login, now: ms, floors, body_max, frame_max },
             );
             let mut others = self.clients.iter().filter_map(|client| client.attempt.as_ref());
-            if !others.any(|it| it.call.excludes(&call) || call.excludes(&it.call))
+            let writes =
+                others.clone().filter(|it| it.call.is_write()).count() + usize::from(call.is_write());
+            if writes <= ROUND_WRITES_MAX
+                && !others.any(|it| it.call.excludes(&call) || call.excludes(&it.call))
                 && !self.disturbs_doubts(&call)
                 && !self.auditor.uncompared.concern(&call)
             {
@@ -472,6 +479,9 @@ impl Workload {
             connect["floor"] = floors.of(1).into();
         } else {
             connect["floors"] = floors.to_json();
+        }
+        if self.setup.focuses && self.generator.percent(1) {
+            self.steps.push_back((index, Step::Send(json!({"id": PREMATURE_ID, "rooms": {}}))));
         }
         self.steps.push_back((index, Step::Send(json!({"id": CONNECT_ID, "connect": connect}))));
     }
@@ -549,7 +559,16 @@ impl Workload {
         match (json::number(&frame["id"]), error) {
             (None | Some(CONNECT_ID), Some(error)) => {
                 self.on_login_error(index, error);
-                self.hang_up(index, now, Some(error.text("name").into()));
+                let pause = if error["temporary"] == true { BACKOFF } else { 0 };
+                self.hang_up(index, now + pause, Some(error.text("name").into()));
+            }
+            (Some(PREMATURE_ID), Some(error))
+                if error["name"] == "not_connected" || error["temporary"] == true =>
+            {
+                self.covered.insert(format!("error.{}", error.text("name")));
+            }
+            (Some(PREMATURE_ID), _) => {
+                self.verdict = Err(Violation(format!("a command before `connect` got {frame}")))
             }
             (Some(CONNECT_ID), None) => self.on_login(index, &frame["connect"], now),
             (None, None) => {

@@ -72,18 +72,15 @@ impl World<'_> {
         } else {
             api.spread_calls(ORDINARY_CALLS, Duration::ZERO);
             api.pacing.owed = api.calls_left();
-            api.pacing.next_fault = Some(u32::from(!self.drawn.timing.troubled_birth));
+            api.pacing.next_fault = Some(1);
+            // Lost frames would delay the first call by a second.
+            self.network.set_calm(true);
             self.users.left -= api.pacing.owed;
         }
     }
 
     pub(crate) fn is_in_model_phase(&self) -> bool {
         self.users.api.as_ref().is_some_and(|api| api.pacing.next_fault.is_some())
-    }
-
-    /// Crash points strike many times in a row. They follow the model phase, unless they are to hit bootstrap.
-    pub(crate) fn postpones_crash_points(&self) -> bool {
-        self.is_in_model_phase() && !self.drawn.timing.troubled_birth
     }
 
     pub(crate) fn run_model_phase(&mut self) {
@@ -93,7 +90,8 @@ impl World<'_> {
 
         // The other users keep their calls for the ordinary faults.
         let kept_calls = std::mem::take(&mut self.users.left);
-        let end = self.now.after(PHASE_MAX);
+        let began = self.now;
+        let end = began.after(PHASE_MAX);
         let mut stalls_at = self.now.after(STALL_MAX);
         while self.now < end.min(stalls_at)
             && !self.stopped
@@ -107,9 +105,11 @@ impl World<'_> {
         }
         self.users.left += kept_calls;
 
-        if self.postpones_crash_points() {
-            self.arm_crash_points();
-        }
+        // The ordinary faults pay for a part of that time.
+        self.drawn.faulty_for -= self.now.since(began).min(self.drawn.faulty_for) / 2;
+        self.network.set_calm(false);
+        self.arm_crash_points();
+
         let horizon = self.drawn.faulty_for / 4;
         let api = self.api();
         api.pacing.next_fault = None;

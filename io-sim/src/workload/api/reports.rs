@@ -113,6 +113,9 @@ impl World<'_> {
         self.api().pacing.judged += replies + refusals;
         self.users.operations += u64::from(replies + refusals);
         if replies > 0 {
+            if self.is_in_model_phase() {
+                self.network.set_calm(false);
+            }
             self.tally(Tally::Judged { replies, during_faults: !self.healed });
         }
     }

@@ -8,7 +8,7 @@ use super::{CALLERS, Link, MILLISECOND, OLD_SERVERS_MAX, Workload};
 use crate::{Verdict, Violation};
 
 /// The mean number of calls in a round.
-const ROUND_CALLS: u64 = 2;
+const ROUND_CALLS: u64 = 3;
 /// During faults, a client that has waited this long tries another edge.
 const EDGE_TIMEOUT: u64 = 700 * MILLISECOND;
 /// The longest wait without faults. An operator may first have to correct a clock.
