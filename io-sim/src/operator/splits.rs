@@ -30,7 +30,12 @@ const STAGES: [SplitStage; 4] =
 
 impl World<'_> {
     pub(crate) fn run_splits(&mut self, random: &mut Random) -> Option<()> {
-        self.await_directory().then_some(())?;
+        let can_split = |world: &mut Self| {
+            let directory = &world.cluster.seen.directory;
+            directory.is_complete && directory.is_extended()
+        };
+        self.await_step("the directory is being set up", can_split).then_some(())?;
+
         let mut tenant = self.choose_tenant(random);
         self.split(tenant, random)?;
 

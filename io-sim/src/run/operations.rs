@@ -17,8 +17,11 @@ use crate::world::random::{Ppm, Random};
 
 /// The operator's pause between two looks at the cluster.
 pub(crate) const LOOK: Duration = Duration::from_millis(100);
-/// How long a step runs under faults before they are suspended, and the longest time that it may take.
+/// How long a step runs under faults before they are suspended.
 const STARVED_AFTER: RangeInclusive<Duration> = Duration::from_millis(1_500)..=Duration::from_secs(5);
+/// The same for the wait before an operation. Runs without operations cover that time.
+const PREPARED_WITHIN: Duration = Duration::from_millis(500);
+/// The longest time that a step may take.
 const STEP_MAX: Duration = Duration::from_secs(60);
 /// The time after each operation, and the further time after the last.
 const PAUSE: RangeInclusive<Duration> = Duration::from_millis(300)..=Duration::from_secs(1);
@@ -174,7 +177,9 @@ impl World<'_> {
     }
 
     pub(crate) fn begin_step(&mut self) -> StepTimer {
-        let starved_after = self.cluster.faults.random.duration(&STARVED_AFTER);
+        let is_preparing = self.operation().is_none() && self.cluster.seen.directory.standby().is_none();
+        let starved_after =
+            if is_preparing { PREPARED_WITHIN } else { self.cluster.faults.random.duration(&STARVED_AFTER) };
         StepTimer { starved_at: self.now.after(starved_after), deadline: self.now.after(STEP_MAX) }
     }
 

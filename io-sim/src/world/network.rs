@@ -39,7 +39,7 @@ pub struct Network {
 struct Link {
     /// The number of active faults that cut it.
     cuts: u32,
-    /// Permanently cut.
+    /// Cut permanently, or until an accident ends.
     broken: bool,
     /// Permanently healed: immune to further faults.
     sound: bool,
@@ -231,8 +231,21 @@ impl Network {
         }
     }
 
+    /// Suspends or resumes the frame faults. A suspension also ends the current cuts and delays.
     pub(crate) fn set_calm(&mut self, is_calm: bool) {
         self.is_calm = is_calm;
+        for link in self.links.iter_mut().filter(|_| is_calm) {
+            link.cuts = 0;
+            link.slow_until = Instant(0);
+        }
+    }
+
+    /// Breaks or repairs these links, whatever other faults do to them meanwhile.
+    pub(crate) fn set_broken(&mut self, links: &[(Place, Place)], is_broken: bool) {
+        for &(from, to) in links {
+            let link = self.at(from, to);
+            self.links[link].broken = is_broken;
+        }
     }
 
     pub(crate) fn heal_all(&mut self) {

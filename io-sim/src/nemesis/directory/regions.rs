@@ -181,14 +181,14 @@ impl World<'_> {
     pub(super) fn fall_behind(&mut self, random: &mut Random) {
         let links = links_across(&self.machines_in(Region::Main), &self.machines_in(Region::West));
         self.record(Record::Fault { fault: Fault::Partition, what: "between the regions".into() });
-        self.set_cut(&links, true);
+        self.network.set_broken(&links, true);
         self.cluster.seen.separated_at = Some(self.now);
         self.watch_mirrors(random.duration(&CUT_FOR));
 
         // Clients of the standby are waiting for their writes, and read again only when they reconnect.
         self.reconnect_clients();
         self.watch_mirrors(RECONNECTED_WITHIN);
-        self.set_cut(&links, false);
+        self.network.set_broken(&links, false);
         self.cluster.seen.separated_at = None;
     }
 

@@ -136,7 +136,7 @@ impl World<'_> {
 
     /// Cuts the `lost` machines off from the `kept` ones and from the operator. Clients still reach both.
     pub(super) fn separate(&mut self, lost: &[Place], kept: &[Place]) {
-        self.set_cut(&links_across(lost, kept), true);
+        self.network.set_broken(&links_across(lost, kept), true);
         lost.iter().for_each(|host| self.cluster.machines[*host].is_out_of_reach = true);
         self.strand_model(lost);
     }
@@ -144,7 +144,7 @@ impl World<'_> {
     /// Ends a separation, and starts the lost machines.
     pub(super) fn reunite(&mut self, lost: &[Place], kept: &[Place]) {
         self.record(Record::Note(format!("the machines {lost:?} return")));
-        self.set_cut(&links_across(lost, kept), false);
+        self.network.set_broken(&links_across(lost, kept), false);
         self.cluster.seen.separated_at = None;
         self.release(lost);
 
@@ -157,13 +157,14 @@ impl World<'_> {
         self.cluster.faults.lull.is_some()
     }
 
-    /// Begins no fault of the plan for a time, and ends those that would not end by themselves.
+    /// Begins no fault of the plan for a time, and ends those in progress. A stuck disk stays so until its time is over.
     pub(crate) fn suspend_faults(&mut self, time: Duration, obstacle: &str) {
         if !self.is_in_lull() {
             self.record(Record::Note(format!("the faults pause for: {obstacle}")));
             self.tally(Tally::Excused("starved-step"));
             self.end_directory_faults();
             self.network.set_calm(true);
+            (0..self.hosts()).for_each(|host| self.wake_machine(host));
         }
 
         let lull = self.cluster.faults.lull.get_or_insert_default();
@@ -173,6 +174,21 @@ impl World<'_> {
                 disk.slowness = 1;
                 lull.disk_errors.extend(disk.faults.take().map(|errors| (place, errors)));
             }
+        }
+    }
+
+    /// Ends a machine's pause, or starts it unless an accident holds it down.
+    fn wake_machine(&mut self, host: Place) {
+        for place in self.places_with(host) {
+            if self.processes[place].paused_until > self.now {
+                self.processes[place].paused_until = self.now;
+                if self.processes[place].is_up() {
+                    self.plan_turn(place, self.now);
+                }
+            }
+        }
+        if !self.processes[host].is_up() {
+            self.start_after(host, Duration::ZERO);
         }
     }
 
