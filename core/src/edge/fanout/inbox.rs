@@ -95,6 +95,11 @@ impl Tenant {
         self.users.get(user)?.rooms.get(room)?.personal.as_deref()
     }
 
+    /// Whether a room has moved here, and the user's state in it is still the placeholder of [`Inboxes::take_over`].
+    fn awaits_state(&self, user: &str, room: &str) -> bool {
+        self.users.get(user).and_then(|inbox| inbox.rooms.get(room)).is_some_and(|own| own.op == 0)
+    }
+
     /// What a member is told of a room.
     fn shown(&self, user: &str, room: &str) -> Option<(Membership, Badge)> {
         let state = self.state(user, room).filter(|state| state.role.is_member())?;
@@ -174,6 +179,11 @@ impl Tenant {
     }
 
     fn owe(&self, user: &str, room: &Name, owed: &mut BTreeMap<ConnectionId, BTreeSet<Name>>) {
+        // The state is pushed when it arrives.
+        if self.awaits_state(user, room) {
+            return;
+        }
+
         for connection in self.users.get(user).into_iter().flat_map(|inbox| &inbox.connections) {
             owed.entry(*connection).or_default().insert(room.clone());
         }
@@ -328,7 +338,7 @@ impl Inboxes {
         // The rooms that are loaded already have been pushed only to the user's other connections.
         let tenant = &self.tenants[&user.tenant];
         for room in tenant.users[&user.name].rooms.keys() {
-            if tenant.listed_unread(&user.name, room) > Some(0) {
+            if tenant.listed_unread(&user.name, room) > Some(0) && !tenant.awaits_state(&user.name, room) {
                 self.owed.entry(connection).or_default().insert(room.clone());
             }
         }
@@ -512,5 +522,25 @@ fn subject(query: &[u8]) -> (TenantId, &str, u32) {
     match (asker, RoomQuery::decode(query)) {
         (Some(asker), Ok(RoomQuery::Memberships { tenant, from })) => (tenant, asker.user, from),
         _ => unreachable!("this edge encoded it"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moved_room_is_not_pushed_before_the_new_shard_has_given_its_state() {
+        let mut tenant = Tenant::default();
+        tenant.users.entry("ada".into()).or_default().connections.push(ConnectionId(1));
+        let mut owed = BTreeMap::new();
+
+        tenant.put("ada", "team", Some(Membership { role: Role::Member, ..Membership::default() }), 0);
+        tenant.owe("ada", &"team".into(), &mut owed);
+        assert!(owed.is_empty());
+
+        tenant.put("ada", "team", Some(Membership { role: Role::Owner, ..Membership::default() }), 7);
+        tenant.owe("ada", &"team".into(), &mut owed);
+        assert_eq!(owed.len(), 1);
     }
 }
