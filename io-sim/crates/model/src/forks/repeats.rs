@@ -26,7 +26,15 @@ pub struct Repeat {
 }
 
 impl Repeat {
-    pub(crate) fn into_call(self) -> Call {
+    pub(crate) fn into_call(mut self, losses: &[Loss]) -> Call {
+        // A revocation has a digest in place of a long name.
+        if self.members.text("user").starts_with(char::is_control) {
+            let mut lost = losses.iter().flat_map(|loss| &loss.states).flat_map(|state| &state.revoked);
+            if let Some((user, _)) = lost.find(|(_, before)| self.members["before"] == **before) {
+                self.members["user"] = user.as_str().into();
+            }
+        }
+
         let token = Token { subject: self.author, is_server: true, ..Token::default() };
         let login = Login { token, acting: None };
         Call { client: OPERATOR, login, method: self.method, members: self.members, ..Call::default() }

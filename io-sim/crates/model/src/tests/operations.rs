@@ -70,7 +70,7 @@ fn duplicate_on(shard: u64) -> Value {
 
 fn repeated_ban(user: &str) -> Seen {
     let members = json!({"room": "team", "user": user, "role": "banned"});
-    let call = Repeat { author: "operator".into(), method: "member_set", members }.into_call();
+    let call = Repeat { author: "operator".into(), method: "member_set", members }.into_call(&[]);
     Seen::Answered(call, Answer { outcome: Ok(commit(4, 2)), follows_unknown: true })
 }
 

@@ -62,7 +62,7 @@ impl Workload {
 
     /// Reports a command that the operator is about to send.
     pub fn begin_repeat(&mut self, repeat: Repeat) {
-        let call = repeat.into_call();
+        let call = repeat.into_call(&self.auditor.losses);
         let is_of_scene = self.auditor.losses.iter().any(|loss| loss.knows_subject(&call));
         self.forks.repeat = is_of_scene.then_some(call);
     }
