@@ -41,6 +41,7 @@ impl Reader {
 
     async fn follow(&self, blocked: &Blocked) -> Result<()> {
         let cluster = self.client.connected().await?.cluster;
+        self.view.change(|state| state.enter_cluster(&cluster));
         let mut connections = self.view.lock().connections;
         // A thread follows the whole room too, because the edge's filter omits replies to its replies.
         let mut options = SubscribeOptions::from(Start::After(self.load_newest(blocked).await?));
@@ -77,7 +78,13 @@ impl Reader {
 
     async fn load_newest(&self, blocked: &Blocked) -> Result<Position> {
         let _turn = self.turn.lock().await;
-        let page = self.client.history(&self.room, self.query()).await?;
+        let page = match self.client.history(&self.room, self.query()).await {
+            // Retention has removed the whole thread, so starting again would never load it.
+            Err(error) if self.thread.is_some() && error.code() == Some(ErrorCode::PositionGone) => {
+                return Err(Failure::from(ErrorCode::ParentUnknown).into());
+            }
+            page => page?,
+        };
         blocks::mark_first(&self.view, blocked).await;
         let head = Position { epoch: Some(page.epoch), seq: page.head, chain: Some(page.chain) };
         let from = page.from.filter(|_| page.messages.is_empty());

@@ -95,6 +95,8 @@ pub(super) struct TimelineState {
     pub(super) marked: u64,
     /// The number of connections since the start.
     pub(super) connections: u64,
+    /// The id of the cluster in which it last started.
+    cluster: Option<String>,
     room: String,
     thread: Option<u64>,
     limit: usize,
@@ -167,6 +169,13 @@ impl Model for TimelineState {
 impl TimelineState {
     pub(super) fn new(room: &str, thread: Option<u64>, limit: usize, user: &str) -> Self {
         Self { room: room.into(), thread, limit, user: user.into(), ..Self::default() }
+    }
+
+    /// Drops what came from another cluster. A lost message that was acknowledged would otherwise wait for its entry.
+    pub(super) fn enter_cluster(&mut self, cluster: &str) {
+        if self.cluster.replace(cluster.into()).is_some_and(|before| before != cluster) {
+            self.clear(ViewStatus::Loading);
+        }
     }
 
     pub(super) fn has_more(&self, side: Side) -> bool {
