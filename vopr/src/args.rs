@@ -37,6 +37,7 @@ Plans:
   global    one shard with global rooms, relays and restores; every fortieth seed of swarm
   encrypted one shard with the devices of an encrypted room and a hostile member; as many seeds of swarm
   matrix    one shard with the Matrix bridge and a model homeserver; as many seeds of swarm
+  views     one shard with applications on the Rust SDK, and the faults of swarm
 
 The plans above cluster, except drills, also run with a directory, 3 to 7 nodes and 1 to 8 shards:
 --plan storage,nodes=5,shards=4

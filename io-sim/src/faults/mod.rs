@@ -95,6 +95,9 @@ impl Plan {
             Some(story) => drills::set_up(Self::CALM.draw(seed), story),
             None if *self == Self::GLOBAL => crate::workload::relays::fit(self.sample_faults(seed), seed),
             None if Self::APPLICATIONS.contains(self) => applications::fit(self.sample_faults(seed)),
+            None if *self == Self::VIEWS => {
+                crate::workload::views::fit(self.sample_faults(seed).without_membership_conflicts())
+            }
             None if self.long => long::stretch(self.sample_faults(seed).without_membership_conflicts(), seed),
             None => self.sample_faults(seed).without_membership_conflicts(),
         }

@@ -140,6 +140,9 @@ impl Plan {
     /// One cluster for the Matrix bridge, which `tigerchat-matrix-scenarios` runs as an application.
     pub const MATRIX: Self = Self { name: "matrix", ..Self::GLOBAL };
 
+    /// One shard with applications on the Rust SDK.
+    pub(crate) const VIEWS: Self = Self { name: "views", drills: 0, ..Self::SWARM };
+
     /// The plans of runs with an [application](crate::application).
     pub const APPLICATIONS: [Self; 2] = [Self::ENCRYPTED, Self::MATRIX];
 
@@ -160,6 +163,10 @@ impl Plan {
     /// The plan of that name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().chain([Self::GLOBAL]).chain(Self::APPLICATIONS).find(|plan| plan.name == name)
+        Self::ALL
+            .into_iter()
+            .chain([Self::GLOBAL, Self::VIEWS])
+            .chain(Self::APPLICATIONS)
+            .find(|plan| plan.name == name)
     }
 }

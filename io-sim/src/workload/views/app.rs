@@ -12,6 +12,7 @@ use super::calls::Calls;
 use super::device::Device;
 use super::feed::Follower;
 use super::inbox::{InboxScreen, compare_badges};
+use super::rooms::Firsts;
 use super::timeline::TimelineScreen;
 use super::truth::Truth;
 use super::turn::{Difference, RESUME, Turn, VIEWS, ready};
@@ -197,7 +198,7 @@ impl App {
             audit.reading = Some(Box::pin(Truth::read(self.client(), rooms)));
         }
 
-        match audit.truth.as_ref().map(|truth| self.compare(truth)) {
+        match audit.truth.as_ref().map(|truth| self.compare(truth, &turn.scene.rooms.firsts())) {
             Some(Ok(())) if !has_acted => {
                 audit.differs_since = None;
                 has_acted = self.deepen_audit(turn, &mut audit);
@@ -223,6 +224,10 @@ impl App {
         }
 
         let truth = audit.truth.as_ref().expect("it was compared");
+        if self.compare(truth, &Firsts::new()).is_err() {
+            turn.world.tally(Tally::Excused("inbox-keeps-expired"));
+        }
+
         self.timelines.iter_mut().for_each(|it| has_acted |= it.require_expiry(truth));
         if has_acted {
             self.device.proxy.cut();
@@ -230,12 +235,12 @@ impl App {
         has_acted
     }
 
-    fn compare(&self, truth: &Truth) -> Result<(), Difference> {
+    fn compare(&self, truth: &Truth, firsts: &Firsts) -> Result<(), Difference> {
         let of = |checker| move |what| Difference { checker, what };
         self.followers.iter().try_for_each(|it| it.compare(truth)).map_err(of(RESUME))?;
         self.timelines.iter().try_for_each(|it| it.compare(truth)).map_err(of(VIEWS))?;
-        self.inboxes.iter().try_for_each(|it| it.compare(truth)).map_err(of(VIEWS))?;
-        compare_badges(self.device.process.client(), truth).map_err(of(VIEWS))
+        self.inboxes.iter().try_for_each(|it| it.compare(truth, firsts)).map_err(of(VIEWS))?;
+        compare_badges(self.device.process.client(), truth, firsts).map_err(of(VIEWS))
     }
 
     /// Closes the client, which must end its views and subscriptions, and all their tasks.

@@ -64,6 +64,11 @@ impl Conduct {
         self.connection.expires = None;
     }
 
+    /// A failure to get a token may count as an attempt on the next edge.
+    pub(super) fn on_missing_token(&mut self) {
+        self.last_edge = None;
+    }
+
     pub(super) fn on_token(&mut self) {
         self.has_expired_token = false;
     }

@@ -151,6 +151,7 @@ impl Device {
     fn token(&mut self, turn: &mut Turn<'_, '_>) -> Result<String, String> {
         let is_faulty = !turn.scene.is_at_rest;
         if is_faulty && turn.percent(10) {
+            self.conduct.on_missing_token();
             return Err("the token source is down".into());
         }
 

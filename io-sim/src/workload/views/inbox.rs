@@ -7,6 +7,7 @@ use tigerchat_client_sim::views::{InboxOptions, InboxValue, InboxView, ViewStatu
 use tigerchat_client_sim::{Client, InboxRoom, Membership};
 
 use super::ROOMS;
+use super::rooms::Firsts;
 use super::truth::Truth;
 use super::turn::{Turn, VIEWS, number, ready, text};
 
@@ -54,7 +55,7 @@ impl InboxScreen {
         }
     }
 
-    pub(super) fn compare(&self, truth: &Truth) -> Result<(), String> {
+    pub(super) fn compare(&self, truth: &Truth, firsts: &Firsts) -> Result<(), String> {
         let InboxValue { status, rooms, unread, mentions, has_more, .. } = &self.shown;
         let listing = if self.is_hidden { truth.hidden.as_ref() } else { Some(&truth.inbox) };
         let Some(listing) = listing else { return Ok(()) };
@@ -69,32 +70,52 @@ impl InboxScreen {
             return same("the list of hidden rooms", &json!(shown), &json!(listed));
         }
 
-        let shown = Vec::from_iter(rooms.iter().map(|it| shown_row(it)));
+        let mut shown = Vec::from_iter(rooms.iter().map(|it| shown_row(it)));
         let listed = Vec::from_iter(listing.rooms.iter().take(self.size).map(|it| listed_row(it, truth)));
+        for (shown, listed) in shown.iter_mut().zip(&listed) {
+            let Some(first) = firsts.get(text(&listed["room"])) else { continue };
+            drop_expired_counts(&mut shown["state"], &listed["state"]);
+            if listed["last"].is_null() && number(&shown["last"]["seq"]) < *first {
+                shown["last"] = Value::Null;
+            }
+        }
         same("the inbox", &json!(shown), &json!(listed))?;
-        same(
-            "the inbox's unread, mentions and has_more",
-            &json!([unread, mentions, has_more]),
-            &json!([listing.unread, listing.mentions, listing.rooms.len() > self.size]),
-        )
+
+        let mut shown = json!({"unread": unread, "mentions": mentions, "more": has_more});
+        let more = listing.rooms.len() > self.size;
+        let listed = json!({"unread": listing.unread, "mentions": listing.mentions, "more": more});
+        if !firsts.is_empty() {
+            drop_expired_counts(&mut shown, &listed);
+        }
+        same("the inbox's summary", &shown, &listed)
     }
 }
 
 /// Compares [`Client::inbox`], which has at least the rooms with unread messages.
-pub(super) fn compare_badges(client: &Client, truth: &Truth) -> Result<(), String> {
+pub(super) fn compare_badges(client: &Client, truth: &Truth, firsts: &Firsts) -> Result<(), String> {
     let mut badges = client.inbox().borrow().clone();
     for room in &truth.inbox.rooms {
         let name = text(&room["room"]);
-        let badge = badges.remove(name);
-        if badge.is_some() || number(&room["unread"]) > 0 {
-            same(
-                &format!("the badge of {name}"),
-                &json!(badge.as_ref().map(shown_state)),
-                &listed_state(room),
-            )?;
+        let listed = listed_state(room);
+        let mut shown = match badges.remove(name) {
+            Some(badge) => shown_state(&badge),
+            None if listed["unread"] == 0 => continue,
+            None => return Err(format!("{name} has no badge, but the servers have {listed}")),
+        };
+
+        if firsts.contains_key(name) {
+            drop_expired_counts(&mut shown, &listed);
         }
+        same(&format!("the badge of {name}"), &shown, &listed)?;
     }
     same("the list of badges without a room", &json!(Vec::from_iter(badges.keys())), &json!([]))
+}
+
+/// No push announces retention, so a count may be too high until the next listing.
+fn drop_expired_counts(shown: &mut Value, listed: &Value) {
+    for name in ["unread", "mentions"] {
+        shown[name] = json!(number(&shown[name]).min(number(&listed[name])));
+    }
 }
 
 pub(super) fn same(name: &str, shown: &Value, answered: &Value) -> Result<(), String> {
@@ -134,19 +155,17 @@ fn shown_row(room: &InboxRoom) -> Value {
         "room": room.room,
         "title": room.title,
         "state": shown_state(&room.membership),
-        "last": room.last.as_ref().map_or(0, |last| last.seq),
-        "text": room.last.as_ref().and_then(|last| last.text()),
-        "blocked": room.last_blocked,
+        "last": room.last.as_ref().map(|it| json!({"seq": it.seq, "text": it.text(), "blocked": room.last_blocked})),
     })
 }
 
 fn listed_row(room: &Value, truth: &Truth) -> Value {
+    let last = &room["last"];
+    let is_blocked = truth.blocked.contains(text(&last["author"]));
     json!({
         "room": room["room"],
         "title": room["title"],
         "state": listed_state(room),
-        "last": number(&room["last"]["seq"]),
-        "text": room["last"]["body"],
-        "blocked": truth.blocked.contains(text(&room["last"]["author"])),
+        "last": last.is_object().then(|| json!({"seq": number(&last["seq"]), "text": last["body"], "blocked": is_blocked})),
     })
 }

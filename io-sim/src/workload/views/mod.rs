@@ -25,7 +25,8 @@ use tigerchat_core::types::{Instant, TenantId};
 use self::app::App;
 use self::rooms::Rooms;
 use self::turn::{Scene, Turn};
-use crate::faults::Drawn;
+use crate::faults::recipe::Recipe;
+use crate::faults::{Drawn, Plan};
 use crate::observe::history::sessions::SessionEvent;
 use crate::workload::notices::Notice;
 use crate::workload::users::Users;
@@ -211,7 +212,26 @@ impl Views {
     }
 }
 
+/// Fits a run to the plan `views`, in which the other users make few calls.
+pub(crate) fn fit(mut drawn: Drawn) -> Drawn {
+    drawn.shape.spare_blocks = 0;
+    drawn.work.operations /= 4;
+    drawn
+}
+
 impl World<'_> {
+    /// In the plan `views`, the applications take the place of the workloads that the seed has drawn.
+    pub(crate) fn add_planned_views(&mut self, recipe: &Recipe) {
+        if recipe.plan != Plan::VIEWS || self.has_agents() {
+            return;
+        }
+
+        self.users = Users::sample(&self.drawn, recipe.dice, true);
+        if self.users.crowd.is_none() {
+            Views::add_to(&mut self.users, &self.drawn, self.drawn.shape.edges.into(), recipe.dice);
+        }
+    }
+
     fn with_views(&mut self, action: impl FnOnce(&mut Views, &mut Self)) {
         if let Some(mut views) = self.users.views.take() {
             action(&mut views, self);

@@ -15,6 +15,8 @@ use crate::workload::inspection::appended;
 use crate::world::World;
 use crate::world::network::Place;
 
+pub(super) type Firsts = BTreeMap<&'static str, u64>;
+
 #[derive(Default)]
 pub(super) struct Rooms {
     /// The op at which each replica was last inspected.
@@ -37,6 +39,15 @@ struct Incarnation {
 impl Rooms {
     pub(super) fn entries(&self, room: &str) -> &[Entry] {
         self.entries.get(room).map_or(&[], Vec::as_slice)
+    }
+
+    /// The oldest retained entry of each room in which retention has removed any.
+    pub(super) fn firsts(&self) -> Firsts {
+        let mut firsts = Firsts::new();
+        for ((name, _), known) in self.known.iter().filter(|(_, known)| known.first > 1) {
+            firsts.entry(name).and_modify(|first| *first = known.first.max(*first)).or_insert(known.first);
+        }
+        firsts
     }
 
     fn inspect(&mut self, world: &World<'_>, place: Place) -> Vec<TeamEvent> {
