@@ -24,6 +24,7 @@ use crate::world::clock::wall;
 use crate::world::network::Place;
 use crate::world::random::Ppm;
 
+const FORKING: [Operation; 3] = [Operation::Recovery, Operation::Promotion, Operation::Restore];
 /// The share of cuts behind which the model makes restrictions. The others meet its ordinary calls.
 const STRANDS: Ppm = 750_000;
 /// How long the prober insists on its edges, which may be cut off.
@@ -107,10 +108,13 @@ impl World<'_> {
     pub(crate) fn notify_model(&mut self, notice: Notice) {
         for (index, tenant) in TENANTS.into_iter().enumerate().take(self.model_count()) {
             match notice {
+                Notice::Begun(operation) if FORKING.contains(&operation) => {
+                    self.api().workloads[index].expect_forks()
+                }
                 Notice::Forked(fork) => self.report_fork(index, fork),
                 Notice::Ended(operation, subject) if subject.is_none_or(|it| it == tenant) => {
                     let workload = &mut self.api().workloads[index];
-                    if matches!(operation, Operation::Recovery | Operation::Promotion | Operation::Restore) {
+                    if FORKING.contains(&operation) {
                         workload.settle_forks();
                     }
                     workload.audit();

@@ -2,11 +2,14 @@
 //!
 //! Invariant: only that backend calls meanwhile, so every other change since the last round is the deletion's.
 
+mod forks;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use serde_json::{Value, json};
 
+use self::forks::AcrossFork;
 use super::export;
 use crate::call::{Answer, Call, Token, When};
 use crate::json::{self, Members as _};
@@ -37,6 +40,7 @@ pub(crate) struct Deletion {
     published: BTreeMap<(String, u64), Value>,
     /// The entries that it has tried to erase itself.
     contested: BTreeSet<(String, u64)>,
+    across_fork: Option<AcrossFork>,
 }
 
 fn call(method: &'static str, members: Value) -> Call {
@@ -106,6 +110,7 @@ impl Deletion {
             overlapping,
             published: BTreeMap::new(),
             contested: BTreeSet::new(),
+            across_fork: None,
         }
     }
 
@@ -138,7 +143,7 @@ impl Deletion {
     }
 
     pub(crate) fn next_call(&self, now: u64) -> Option<&Call> {
-        self.script.front().filter(|_| self.due <= now)
+        self.script.front().filter(|_| self.due <= now && !self.awaits_comparison())
     }
 
     pub(crate) fn is_judged(&self) -> bool {
@@ -182,6 +187,9 @@ impl Deletion {
         };
         match call.method {
             "user_delete" => {
+                if let Some(across) = &mut self.across_fork {
+                    across.order = Some((result.number("shard"), result.number("op")));
+                }
                 result.has_known("duplicate", self.revoked.map(|_| true))?;
                 result.has("before", *self.revoked.get_or_insert(result.number("before")))
             }
@@ -192,6 +200,7 @@ impl Deletion {
                 self.due = now + POLL;
                 result.has_between("percent", 0, 99).and(result.has("erase", self.erases))
             }
+            "user_deletion" if self.across_fork.is_some() => self.check_survival(result),
             "user_deletion" => self.check_result(call, result),
             "user_export" => self.check_export(call, result),
             "history" => self.check_history(call, result),
@@ -291,6 +300,9 @@ impl Deletion {
             _ => false,
         };
         require!(is_due, "entry {} has no cause", item["seq"]);
+        if self.across_fork.is_some() && item["author"] == "operator" {
+            return Ok(());
+        }
 
         let is_contested = self.contested.contains(&(name.into(), body.number("erased")));
         item.has_known("author", (!is_contested).then_some(user))

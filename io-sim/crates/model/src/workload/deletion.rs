@@ -25,8 +25,7 @@ impl Workload {
 
     pub(super) fn is_deletion_due(&mut self, now: u64) -> bool {
         let Client { link, is_early, .. } = &self.clients[BACKEND];
-        let can_be_judged = !self.is_under_repair()
-            && !self.auditor.shards.latest().rooms.values().any(|room| room.withholds_text());
+        let can_be_judged = self.can_judge_deletion();
         let is_possible =
             matches!(link, Link::Ready) && !is_early && can_be_judged && !self.setup.has_full_revocations;
         if self.setup.calls > 0 {
@@ -52,7 +51,10 @@ impl Workload {
         }
 
         let overlapping = self.generator.overlapping_writes(state, &order);
-        self.deletion = Some(Deletion::plan(state, order, overlapping));
+        let deletion = self.deletion.insert(Deletion::plan(state, order, overlapping));
+        if self.forks.is_expected {
+            deletion.expect_fork();
+        }
         self.setup.deletes_in_faults = false;
         // Its token may lack a right.
         self.hang_up(BACKEND, now, None);

@@ -21,6 +21,8 @@ pub(super) struct Forks {
     cluster: String,
     /// The tenant's shards that have forked in an operation that has not ended.
     unsettled: Vec<u64>,
+    /// An operation that forks shards has begun, and not ended.
+    pub(super) is_expected: bool,
     /// The operator's command in flight. The round does not end without it.
     pub(super) repeat: Option<Call>,
 }
@@ -39,14 +41,17 @@ impl Workload {
         self.clients.iter_mut().for_each(|client| client.floors = Floors::default());
     }
 
+    /// Reports the start of a recovery, a promotion or a restore.
+    pub fn expect_forks(&mut self) {
+        self.forks.is_expected = true;
+    }
+
     /// Reports a fork of any shard, before a client is answered from the new history.
     pub fn note_fork(&mut self, fork: &Fork, now: u64) {
         if fork.is_own {
             let verdict = self.follow_fork(fork, now);
             self.keep_verdict(verdict);
             self.forks.unsettled.push(fork.shard);
-            // The fork may have lost the erasures of earlier scenes.
-            self.erased_texts.clear();
 
             // An edge that knows of the fork knows of all earlier splits.
             self.setup.splits.clear();
@@ -58,13 +63,14 @@ impl Workload {
     /// Reports that the operator has read a shard's lost history up to the op `head`, and will repeat its restrictions.
     pub fn note_witness(&mut self, shard: u64, head: u64) {
         self.auditor.note_witness(shard, head);
+        self.deletion.iter_mut().for_each(|deletion| deletion.note_witness(shard, head));
     }
 
     /// Reports a command that the operator is about to send.
     pub fn begin_repeat(&mut self, repeat: Repeat) {
         let call = repeat.into_call(&self.auditor.losses);
         let is_of_scene = self.auditor.losses.iter().any(|loss| loss.knows_subject(&call));
-        self.forks.repeat = is_of_scene.then_some(call);
+        self.forks.repeat = (is_of_scene && self.deletion.is_none()).then_some(call);
     }
 
     /// Reports the command's result or its refusal.
@@ -77,6 +83,7 @@ impl Workload {
     /// Reports that the operator has taken the last step after the forks.
     pub fn settle_forks(&mut self) {
         self.forks.unsettled.clear();
+        self.forks.is_expected = false;
     }
 }
 
@@ -84,6 +91,18 @@ impl Workload {
     /// Whether the operator or the edges may still change the tenant because of a fork.
     pub(super) fn is_under_repair(&self) -> bool {
         self.has_unsettled_forks() || !self.auditor.uncompared.is_empty()
+    }
+
+    /// A deletion reads every room, which a global room refuses after a fork. A repeated deletion is bounded by a time, so
+    /// it needs right clocks.
+    pub(super) fn can_judge_deletion(&self) -> bool {
+        let mut rooms = self.auditor.shards.latest().rooms.values();
+        let is_readable = if self.forks.is_expected {
+            self.setup.skew.is_some() && rooms.all(|room| room.regions.is_none())
+        } else {
+            !rooms.any(|room| room.withholds_text())
+        };
+        is_readable && !self.is_under_repair()
     }
 
     pub(super) fn has_unsettled_forks(&self) -> bool {
@@ -106,8 +125,15 @@ impl Workload {
         if self.forks.unsettled.contains(&fork.shard) {
             // It may continue the history that the first fork gave up.
             self.give_up_scene("model-history-returns", now);
-        } else if self.deletion.is_some() {
-            self.give_up_scene("model-fork-in-deletion", now);
+        }
+
+        self.auditor.shards.follow(&self.setup.splits)?;
+        if let Some(deletion) = &mut self.deletion {
+            deletion.note_fork(fork.shard, fork.op);
+            let loses_other_writes = self.auditor.shards.ops().of(fork.shard) > fork.op;
+            if loses_other_writes || !deletion.expects_fork() {
+                self.give_up_scene("model-fork-in-deletion", now);
+            }
         }
 
         self.end_visit(now, None);
@@ -116,11 +142,13 @@ impl Workload {
                 self.hang_up(client, now, None);
             }
         }
+        if self.deletion.is_some() {
+            return Ok(());
+        }
         if self.is_round_over() && !self.settle_doubts(now) {
             self.end_round(now)?;
         }
 
-        self.auditor.shards.follow(&self.setup.splits)?;
         let mut unjudged = self.prune_round(fork)?;
         let may_be_stray = fork.keeps_strays && !unjudged.is_empty();
         for attempt in self.clients.iter_mut().filter_map(|client| client.attempt.as_mut()) {

@@ -87,9 +87,9 @@ impl Workload {
         self.script.is_audit_due = true;
     }
 
-    /// Bans, erases, blocks and revokes after this round, on a new connection.
+    /// Bans, erases, blocks and revokes after this round, on a new connection. A deletion that is due takes their place.
     pub fn restrict(&mut self) {
-        self.script.are_restrictions_due = true;
+        self.script.are_restrictions_due = !(self.setup.deletes_in_faults && self.can_judge_deletion());
     }
 
     /// Whether an audit has begun since the last call. The driver should then restart an edge for the prober.
@@ -102,15 +102,22 @@ impl Workload {
         self.script.is_edge_new = is_restarted && !self.script.wants_restart;
     }
 
-    /// Whether blocks or devices are in doubt until [`Self::note_comparison`].
+    /// Whether blocks, devices or a deletion wait for [`Self::note_comparison`].
     #[must_use]
     pub fn awaits_comparison(&self) -> bool {
-        !self.auditor.uncompared.is_empty() && !self.has_unsettled_forks() && !self.script.is_pending()
+        match &self.deletion {
+            _ if self.forks.is_expected => false,
+            Some(deletion) => deletion.awaits_comparison(),
+            None => !self.auditor.uncompared.is_empty() && !self.script.is_pending(),
+        }
     }
 
     /// Reports that the edges have compared the tenant's shards since the last fork.
     pub fn note_comparison(&mut self) {
-        self.script.prepend(probes::resolve(&self.auditor.uncompared));
+        match &mut self.deletion {
+            Some(deletion) => deletion.note_comparison(),
+            None => self.script.prepend(probes::resolve(&self.auditor.uncompared)),
+        }
     }
 }
 
