@@ -57,4 +57,11 @@ mod tests {
         assert_eq!(runs[1].failure, None);
         assert!(runs[1].coverage.encrypted.sums["deliveries that were required"] > 0);
     }
+
+    #[test]
+    fn an_option_of_the_plan_puts_back_older_stores() {
+        let run = io_sim::Simulation::named("encrypted,older=device", 1).unwrap();
+        let result = crate::run::follow_simulation(&run, &mut |_| {}, None);
+        assert!(result.coverage.encrypted.sums["older stores"] > 0);
+    }
 }

@@ -62,4 +62,11 @@ mod tests {
         assert_eq!(runs[1].failure, None);
         assert!(runs[1].coverage.matrix.sums["drafts"] > 0);
     }
+
+    #[test]
+    fn an_option_of_the_plan_puts_back_older_stores() {
+        let run = io_sim::Simulation::named("matrix,older=bridge+homeserver", 1).unwrap();
+        let result = crate::run::follow_simulation(&run, &mut |_| {}, None);
+        assert_eq!(result.coverage.matrix.sums["older stores"], 2);
+    }
 }

@@ -27,6 +27,8 @@ pub(crate) struct Draft {
     pub(crate) is_edit: bool,
     /// Whether its room had a link when it was written.
     pub(crate) is_linked: bool,
+    /// The operator had only asked for that link, which may have begun later.
+    pub(crate) is_link_pending: bool,
     /// The numbers of changes to its room's link, and of the cluster's forks, before it was written.
     pub(crate) link_changes: u32,
     pub(crate) forks: usize,

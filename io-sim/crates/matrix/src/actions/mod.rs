@@ -40,6 +40,7 @@ impl Scenario {
             is_from_matrix: author.starts_with('@'),
             is_edit,
             is_linked: self.links[room] != LinkState::None,
+            is_link_pending: matches!(self.links[room], LinkState::Wanted(_)),
             link_changes: self.ledger.link_changes[room],
             forks: self.ledger.writes.forks(),
         })
@@ -67,7 +68,8 @@ impl Scenario {
                 let Some(bridge) = &mut self.host.bridge else { return };
                 self.ledger.count("unlinked or deleted rooms");
                 self.ledger.notes.push("the operator unlinks the open room".into());
-                bridge.unlink(ROOMS[LOBBY]).expect("it is linked");
+                let unlinked = bridge.unlink(ROOMS[LOBBY]);
+                assert!(unlinked.is_ok() || self.ledger.counts.contains_key("older stores"), "{unlinked:?}");
                 self.host.commit();
                 self.links[LOBBY] = LinkState::None;
             }

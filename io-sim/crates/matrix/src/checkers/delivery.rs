@@ -30,9 +30,7 @@ pub(super) fn check(end: &End<'_>) -> Verdict<[u64; 2]> {
         }
         if let Some(has_arrived) = has_arrived(end, at) {
             required[usize::from(draft.is_from_matrix)] += u64::from(has_arrived);
-            end.excuse(require(NAME, has_arrived, || describe("is lost")), || {
-                end.loss(at).or_else(|| end.gap(at))
-            })?;
+            end.excuse(require(NAME, has_arrived, || describe("is lost")), || end.loss_on_the_way(at))?;
         }
     }
     (0..ROOMS.len()).try_for_each(|room| check_order(end, room))?;

@@ -25,7 +25,31 @@ impl End<'_> {
         if draft.link_changes < self.run.ledger.link_changes[draft.room] {
             return Some("matrix-link-changed");
         }
+        self.loss_in_fork(at)
+    }
 
+    /// Why a draft may never have crossed. A change of its link excuses only those that were still on their way.
+    pub(super) fn loss_on_the_way(&self, at: usize) -> Option<&'static str> {
+        let loss = if self.is_overtaken(at) { self.loss_in_fork(at) } else { self.loss(at) };
+        loss.or_else(|| self.gap(at))
+    }
+
+    /// Whether the same link has carried a later draft in the same direction.
+    fn is_overtaken(&self, at: usize) -> bool {
+        let drafts = &self.run.ledger.drafts;
+        let way = |at: usize| (drafts[at].room, drafts[at].link_changes, drafts[at].is_from_matrix);
+        // Federation gives a late event no place among the others.
+        let is_in_order = |at: usize| self.copies[at].events.iter().all(|it| !it.is_late);
+        let has_crossed =
+            |at: usize| !self.copies[at].entries.is_empty() && !self.copies[at].events.is_empty();
+
+        let mut later =
+            (at + 1..drafts.len()).filter(|it| way(*it) == way(at) && self.seq_of(*it) > self.seq_of(at));
+        !drafts[at].is_link_pending && is_in_order(at) && later.any(|it| is_in_order(it) && has_crossed(it))
+    }
+
+    fn loss_in_fork(&self, at: usize) -> Option<&'static str> {
+        let draft = &self.run.ledger.drafts[at];
         let mut lost = self
             .run
             .ledger
@@ -44,7 +68,7 @@ impl End<'_> {
     }
 
     /// Whether a draft's entry had expired when the bridge asked for it, or may have before the backend could read it.
-    pub(super) fn gap(&self, at: usize) -> Option<&'static str> {
+    fn gap(&self, at: usize) -> Option<&'static str> {
         let room = self.run.ledger.drafts[at].room;
         let writes = &self.run.ledger.writes;
         let has_expired = if let Some(seq) = self.seq_of(at) {
