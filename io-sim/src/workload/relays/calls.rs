@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::clients::{ClientId, MENTIONED, OPERATOR, USERS};
 use super::{OWN, Relays, TENANT};
 use crate::observe::global::{Entry, GlobalEvent, REGIONS, kind};
+use crate::observe::remains::OUTSIDE_ENTRIES;
 use crate::world::random::Random;
 
 pub(super) const ROOMS: [&str; 2] = ["world", "team"];
@@ -83,7 +84,7 @@ impl Relays {
                 let mut request = json!({
                     "room": name,
                     "kind": self.random.pick(&["open", "private"]),
-                    "title": self.text(),
+                    "title": self.text(OUTSIDE_ENTRIES),
                     "members": [USERS[1], USERS[2], MENTIONED],
                     "regions": Vec::from_iter(regions.map(|it| REGIONS[it])),
                 });
@@ -210,8 +211,8 @@ impl Relays {
     fn administration(&mut self) -> (&'static str, Value) {
         let user = *self.random.pick(&[USERS[1], USERS[2], USERS[2], "dee"]);
         match self.random.below(12) {
-            0 | 1 => ("room_update", json!({"title": self.text()})),
-            2 => ("room_update", json!({"meta": self.text()})),
+            0 | 1 => ("room_update", json!({"title": self.text(OUTSIDE_ENTRIES)})),
+            2 => ("room_update", json!({"meta": self.text(OUTSIDE_ENTRIES)})),
             3 if self.has_retention => {
                 ("room_update", json!({"retain_bytes": self.random.pick(&["0", "1500"])}))
             }
@@ -238,16 +239,16 @@ impl Relays {
 
     fn with_body(&mut self, mut request: Value) -> Value {
         let padding = if self.random.chance(80_000) { self.random.index(900) } else { 0 };
-        request["body"] = (self.text() + &".".repeat(padding)).into();
+        request["body"] = (self.text("mtext-") + &".".repeat(padding)).into();
         if self.random.chance(300_000) {
             request["mentions"] = json!([self.random.pick(&[MENTIONED, MENTIONED, USERS[1]])]);
         }
         request
     }
 
-    /// A text with a mark that is unique in the run.
-    fn text(&mut self) -> String {
+    /// A unique mark, for which the disks are searched after its erasure.
+    fn text(&mut self, prefix: &str) -> String {
         self.texts += 1;
-        format!("mtext-{}-{:06}.", TENANT.0, self.texts)
+        format!("{prefix}{}-{:06}.", TENANT.0, self.texts)
     }
 }

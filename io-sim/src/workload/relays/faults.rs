@@ -75,13 +75,16 @@ impl Relays {
                 }
             }
             Step::Restore(region) => self.restore(region),
-            Step::Death => self.lose_region(),
+            Step::Isolation { offset, lasting } => {
+                self.isolate((self.rooms[0].home + offset) % REGIONS.len(), self.now.after(lasting));
+            }
+            Step::Death { at_home } => self.lose_region(at_home),
             Step::Immutable => {
                 let &Room { name, home, .. } = self.random.pick(&self.rooms);
                 self.call((home, USERS[0]), "room_update", json!({"room": name, "immutable": true}));
             }
             Step::Deletion => {
-                let &Room { name, home, .. } = self.random.pick(&self.rooms);
+                let Room { name, home, .. } = self.rooms[0];
                 self.delete_room((home, USERS[0]), name);
             }
         }
@@ -93,16 +96,18 @@ impl Relays {
         self.record(from, GlobalEvent::Fault(Fault::Partition { to }));
     }
 
-    fn lose_region(&mut self) {
-        let dead =
-            if self.random.chance(400_000) { self.rooms[0].home } else { self.random.index(REGIONS.len()) };
+    fn lose_region(&mut self, at_home: bool) {
+        let dead = if at_home { self.rooms[0].home } else { self.random.index(REGIONS.len()) };
         self.dead = Some(dead);
         self.repair.note_loss();
         self.record(dead, GlobalEvent::Fault(Fault::Death));
+        self.isolate(dead, NEVER);
+    }
 
-        for other in self.survivors() {
-            self.cut(dead, other, NEVER);
-            self.cut(other, dead, NEVER);
+    fn isolate(&mut self, region: usize, until: Instant) {
+        for other in (0..REGIONS.len()).filter(|it| *it != region) {
+            self.cut(region, other, until);
+            self.cut(other, region, until);
         }
     }
 

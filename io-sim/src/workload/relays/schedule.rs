@@ -9,7 +9,7 @@ use super::OWN;
 use crate::faults::Drawn;
 use crate::faults::mix::Mix;
 use crate::observe::global::REGIONS;
-use crate::world::random::Random;
+use crate::world::random::{Ppm, Random};
 
 /// The bursts of calls that every run has.
 const BURSTS: usize = 20;
@@ -20,6 +20,8 @@ const ADDED_MAX: usize = 30;
 const OPERATION: Duration = Duration::from_secs(3);
 /// The longest pause between the steps that are left when the run's cluster heals.
 const LATE_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The share of runs with the steps of [`rival_rooms`].
+const WITH_RIVAL_ROOMS: Ppm = 80_000;
 /// Long enough for the clients to log in.
 const LOGIN: Duration = Duration::from_millis(30);
 
@@ -31,7 +33,16 @@ pub(super) enum Step {
     /// Of a peer. The run's own cluster is restored by its operator.
     BackUp(usize),
     Restore(usize),
-    Death,
+    /// Cuts off the region that follows the first room's home by `offset`.
+    Isolation {
+        offset: usize,
+        lasting: Duration,
+    },
+    /// Of any region, or of the first room's home.
+    Death {
+        at_home: bool,
+    },
+    /// Of the first room.
     Deletion,
     Immutable,
 }
@@ -48,18 +59,37 @@ pub(super) struct Schedule {
     pub(super) keeps_copies: bool,
 }
 
+/// A home deletes a room, usually creates it again, and dies. One peer has then had only the old room, and the other only
+/// the new one.
+fn rival_rooms(deleted_at: Duration) -> [(Duration, Step); 5] {
+    let created_at = deleted_at + Duration::from_millis(100);
+    let lasting = Duration::from_millis(1_500);
+    [
+        (Duration::ZERO, Step::Isolation { offset: 1, lasting: created_at }),
+        (deleted_at, Step::Isolation { offset: 2, lasting }),
+        (deleted_at, Step::Deletion),
+        (created_at, Step::Calls),
+        (deleted_at + lasting * 9 / 10, Step::Death { at_home: true }),
+    ]
+}
+
 impl Schedule {
     pub(super) fn sample(drawn: &Drawn, mix: &Mix, random: &mut Random) -> Self {
         let span = drawn.faulty_for + OPERATION * mix.operations.len() as u32;
         let mut kinds = vec![Step::Calls; BURSTS];
         kinds.extend(vec![Step::Partition; random.index(8)]);
         kinds.extend(vec![Step::RelayCrash; random.index(8)]);
-        kinds.extend(random.chance(250_000).then_some(Step::Death));
-        kinds.extend(random.chance(200_000).then_some(Step::Deletion));
-        let keeps_copies = !kinds.iter().any(|it| matches!(it, Step::Death | Step::Deletion));
 
         let mut steps = vec![(LOGIN, Step::Calls)];
+        if random.chance(WITH_RIVAL_ROOMS) {
+            steps.extend(rival_rooms(span / 3));
+        } else {
+            let death = Step::Death { at_home: random.chance(400_000) };
+            kinds.extend(random.chance(200_000).then_some(death));
+            kinds.extend(random.chance(200_000).then_some(Step::Deletion));
+        }
         steps.extend(kinds.into_iter().map(|it| (random.duration(&(span / 50..=span)), it)));
+        let keeps_copies = !steps.iter().any(|(_, it)| matches!(it, Step::Death { .. } | Step::Deletion));
 
         let restores = *random.pick(&[0, 0, 1, 1, 2]);
         for _ in 0..restores {

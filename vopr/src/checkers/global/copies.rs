@@ -252,9 +252,11 @@ impl Run {
             }
             GlobalEvent::Forked { room, kept } => self.fork(at, room, kept),
             GlobalEvent::NoticesLoss { room, notices_loss: true } => {
-                drop(region.state.unguarded.remove(room))
+                region.state.unguarded.remove(room);
             }
-            GlobalEvent::NoticesLoss { room, .. } => drop(region.state.unguarded.insert(room.clone())),
+            GlobalEvent::NoticesLoss { room, notices_loss: false } => {
+                region.state.unguarded.insert(room.clone());
+            }
             GlobalEvent::StateSent { room, to } => self.send_state(at, room, *to),
             GlobalEvent::Fault(Fault::Death) => self.dead = Some(at),
             _ => {}
