@@ -121,7 +121,7 @@ impl Machine for Chat {
     }
 
     fn has_tasks(&self) -> bool {
-        self.wants_ops()
+        self.wants_ops() || self.awaits_tables()
     }
 
     fn advance_tasks(&mut self, feed: &mut Vec<u8>) {

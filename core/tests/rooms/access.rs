@@ -233,6 +233,25 @@ fn a_shard_of_release_1_refuses_the_new_methods_until_it_is_upgraded() {
 }
 
 #[test]
+fn an_idle_shard_with_a_checkpoint_of_release_1_gets_the_new_methods() {
+    let harness = &mut Harness::on(Cluster::new(3));
+    let mut ada = harness.user(0, "ada");
+    ada.ok(harness, "room_open", json!({"room": "old"}));
+    while harness.cluster.replica(0).observe().checkpoint == 0 {
+        ada.send(harness, "old", "from release 1");
+    }
+
+    for at in 0..3 {
+        harness.cluster.crash(at);
+        harness.cluster.binaries[at] = Releases::OURS;
+        harness.cluster.start(at);
+        harness.pass(1_500);
+    }
+    harness.pass(3_000);
+    assert_eq!(ada.ok(harness, "rooms", json!({}))["rooms"], json!([]));
+}
+
+#[test]
 fn h56_signals_follow_the_rights_in_the_room() {
     let harness = &mut harness();
     let (mut ada, mut bob) = team(harness);

@@ -38,6 +38,13 @@ impl Chat {
         }
     }
 
+    /// Whether [`Self::add_tables`] has yet to try with all spare blocks. That takes a checkpoint and an op after it,
+    /// which an idle shard would never have.
+    pub(super) fn awaits_tables(&self) -> bool {
+        let has_tried = self.forest.knows_spare_blocks() && self.refused_at == Some(self.forest.number());
+        self.rules().rooms && !self.is_extended() && !has_tried
+    }
+
     /// Raises the sizes of tables. It copies them and rebuilds their indexes, which pauses the shard about as long
     /// as restoring them from a checkpoint does.
     pub(super) fn grow(&mut self, turn: Turn, wanted: Capacity) -> Done {

@@ -103,6 +103,11 @@ impl Forest {
         self.pages.shape(table + 1).map_or(0, |shape| shape.slots)
     }
 
+    /// Whether the current checkpoint records the spare blocks. Until one does, growth gets only a small margin.
+    pub(crate) fn knows_spare_blocks(&self) -> bool {
+        self.growth.is_in_manifest()
+    }
+
     /// The current shapes of the caller's tables.
     pub fn tables(&self) -> impl Iterator<Item = TableShape> {
         self.pages.shapes().skip(1)
