@@ -78,7 +78,7 @@ impl World<'_> {
     fn new_edge(&self, (place, number): (Place, usize), edge: EdgeId, seed: [u8; 32]) -> Edge {
         let mut config = edge_config(edge, &self.drawn);
         config.cluster = self.config.cluster;
-        if self.has_agents() || self.users.sockets.are_used() {
+        if self.has_agents() || (self.users.sockets.are_used() && self.users.views.is_none()) {
             admit_residents(&mut config);
         }
         if self.region.is_some() {

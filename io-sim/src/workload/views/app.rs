@@ -245,7 +245,9 @@ impl App {
 
     /// Closes the client, which must end its views and subscriptions, and all their tasks.
     pub(super) fn close(&mut self, turn: &mut Turn<'_, '_>) {
+        self.audit = None;
         self.device.close(turn);
+        self.device.store.abandon(turn);
         self.settle(turn);
         self.inboxes.retain(|it| !it.has_ended);
 

@@ -13,6 +13,8 @@ mod proxy;
 mod rooms;
 mod steps;
 mod store;
+#[cfg(test)]
+mod tests;
 mod timeline;
 mod truth;
 mod turn;
@@ -20,7 +22,7 @@ mod turn;
 use std::fmt;
 use std::time::Duration;
 
-use tigerchat_core::types::{Instant, TenantId};
+use tigerchat_core::types::{FIRST_RELEASE, Instant, TenantId};
 
 use self::app::App;
 use self::rooms::Rooms;
@@ -28,10 +30,11 @@ use self::turn::{Scene, Turn};
 use crate::faults::recipe::Recipe;
 use crate::faults::{Drawn, Plan};
 use crate::observe::history::sessions::SessionEvent;
+use crate::observe::tally::Tally;
 use crate::workload::notices::Notice;
 use crate::workload::users::Users;
-use crate::world::World;
 use crate::world::random::{Ppm, Random};
+use crate::world::{SHARD, World};
 
 pub(crate) const TENANT: TenantId = TenantId(15);
 /// The share of runs with one shard that have the applications, among those that can have them.
@@ -56,8 +59,8 @@ const SLOW_PACE: Duration = Duration::from_millis(400);
 const SLOW_STEPS_MAX: u32 = 140;
 /// The interval at which the script looks whether a stage has ended.
 const POLL: Duration = Duration::from_millis(40);
-/// A stage that takes this long notes what it waits for, since the run will probably fail.
-const STALL: Duration = Duration::from_secs(30);
+/// The interval at which a long stage notes what it waits for.
+const STALL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -156,8 +159,8 @@ impl Views {
         if has_ended {
             self.begin_next_stage(world);
         }
-        if self.stalls_at.take_if(|at| *at <= world.now).is_some() {
-            self.for_each_app(world, |app, turn| turn.note(format_args!("waits for {:?}", app.waits_for())));
+        if self.stalls_at.is_some_and(|at| at <= world.now) {
+            self.on_stall(world);
         }
 
         let pause = match SCRIPT.get(self.stage) {
@@ -166,6 +169,21 @@ impl Views {
             Some(_) => POLL,
         };
         world.set_socket_timer(user, world.now.after(pause));
+    }
+
+    fn on_stall(&mut self, world: &mut World<'_>) {
+        self.stalls_at = Some(world.now.after(STALL));
+        self.for_each_app(world, |app, turn| turn.note(format_args!("waits for {:?}", app.waits_for())));
+
+        if world.is_held_at_first_release() {
+            world.tally(Tally::Excused("views-without-upgrade"));
+            self.for_each_app(world, App::close);
+            self.stage = SCRIPT.len();
+        } else if SCRIPT[self.stage] == Stage::Audit {
+            // The `service` checker counts a terminal's lost line as waiting, and would take an idle shard for a stuck one.
+            let turn = &mut Turn { world, scene: &mut self.scene, name: BACKEND };
+            self.apps[0].act(turn, |backend, turn| backend.create_room(turn, HALL));
+        }
     }
 
     fn begin_next_stage(&mut self, world: &mut World<'_>) {
@@ -230,6 +248,13 @@ impl World<'_> {
         if self.users.crowd.is_none() {
             Views::add_to(&mut self.users, &self.drawn, self.drawn.shape.edges.into(), recipe.dice);
         }
+    }
+
+    /// Whether a member that stays broken keeps the shard at the release without members and inboxes.
+    fn is_held_at_first_release(&self) -> bool {
+        let release = self.primary().and_then(|place| self.view_of(place)).map(|state| state.release);
+        let members = self.members_of(SHARD).map_or(0, |members| members.ids().count());
+        !self.has_agents() && release == Some(FIRST_RELEASE) && self.core_of(SHARD).len() < members
     }
 
     fn with_views(&mut self, action: impl FnOnce(&mut Views, &mut Self)) {

@@ -95,7 +95,9 @@ impl App {
     fn change_message(&mut self, turn: &mut Turn<'_, '_>, room: &str) {
         let client = self.client();
         let name = self.name;
-        let emoji = turn.pick(&["❤", "❤\u{fe0f}", "👍"]);
+        // Earlier servers count each spelling separately.
+        let variant = if self.device.conduct.has_feature("people") { "❤\u{fe0f}" } else { "❤" };
+        let emoji = turn.pick(&["❤", variant, "👍"]);
         let is_own_change = |it: &Entry| it.author == name && !is_message(it) && it.parent > 0;
 
         let write = match turn.scene.random.below(100) {
@@ -243,7 +245,7 @@ impl App {
         ROOMS.into_iter().for_each(|room| self.create_room(turn, room));
     }
 
-    fn create_room(&mut self, turn: &mut Turn<'_, '_>, room: &str) {
+    pub(super) fn create_room(&mut self, turn: &mut Turn<'_, '_>, room: &str) {
         let kind = if room == TEAM { RoomKind::Private } else { RoomKind::Open };
         let members = USERS.map(|user| (user, Role::Member));
         self.track(turn, self.client().room_create(room, kind, &members, RoomSettings::default()));

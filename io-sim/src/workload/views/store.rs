@@ -126,12 +126,16 @@ impl Store {
         }
     }
 
+    pub(super) fn abandon(&mut self, turn: &mut Turn<'_, '_>) {
+        for body in std::mem::take(&mut self.items).values().filter_map(Item::body) {
+            turn.report(SessionEvent::Abandoned { body });
+        }
+    }
+
     /// Replaces the store with its backup, as when a device is restored.
     pub(super) fn go_back(&mut self, turn: &mut Turn<'_, '_>) {
         let Some(backup) = self.backup.take() else { return };
-        for body in self.items.values().filter_map(Item::body) {
-            turn.report(SessionEvent::Abandoned { body });
-        }
+        self.abandon(turn);
 
         self.items = backup;
         for item in self.items.values() {

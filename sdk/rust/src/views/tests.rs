@@ -82,6 +82,20 @@ fn an_own_message_is_listed_once_with_one_id_whether_its_receipt_or_its_entry_co
 }
 
 #[test]
+fn an_acknowledged_message_leaves_when_the_timeline_starts_in_another_cluster() {
+    let mut state = timeline();
+    state.enter_cluster("old");
+    let ticket = queue(&mut state, 6);
+    state.on_event(Event::Output(&Output::Written(ticket, Ok(parse(message(6))))));
+
+    for (cluster, expected) in [("old", vec![5, 6]), ("new", vec![5])] {
+        state.enter_cluster(cluster);
+        state.reset(page(5, 5));
+        assert_eq!(positions(&state), expected);
+    }
+}
+
+#[test]
 fn a_pending_message_shows_why_it_waits() {
     let (mut state, error) = (timeline(), ServerError::from(ErrorCode::SlowMode));
     let ticket = queue(&mut state, 6);
