@@ -121,7 +121,7 @@ impl Cursor {
         let mut params = format!(r#"{{"room":{}"#, quoted(room));
         if let Some(position @ Position { epoch, seq, .. }) = self.position {
             let epoch = epoch.map(|epoch| format!(r#","epoch":"{epoch}""#)).unwrap_or_default();
-            let (seq, origin) = (seq.max(self.skip_to.saturating_sub(1)), self.origin(cx, position));
+            let (seq, origin) = (seq.max(self.skip_to.saturating_sub(1)), self.origin(cx, room, position));
             params += &format!(r#","since":{{"seq":"{seq}"{epoch}{origin}}}"#);
         } else if let Start::Last(last @ 1..) = self.options.start {
             params += &format!(r#","last":{last}"#);
@@ -131,15 +131,21 @@ impl Cursor {
         params + if stream.counts { r#","presence":"counts"}"# } else { "}" }
     }
 
-    /// The members of `since` with which the edge checks a position that may be from before a recovery.
-    fn origin(&self, cx: &Context, position: Position) -> String {
-        if !cx.cluster.is_recovered || self.accepted_in.as_ref() == cx.cluster.current() {
+    /// The members of `since` with which the edge checks a position that may be from before a recovery or a restore.
+    fn origin(&self, cx: &Context, room: &str, position: Position) -> String {
+        if !cx.cluster.has_lost_history() || self.accepted_in.as_ref() == cx.cluster.current() {
             return String::new();
         }
-        // The application may have stored it under any id of this session.
-        let cluster = self.accepted_in.as_ref().or(position.epoch.and(cx.cluster.oldest()));
-        let cluster = cluster.map(|id| format!(r#","cluster":{}"#, quoted(id)));
+
+        // The application may have stored it under any id of this session. An edge refuses the id of a replaced cluster,
+        // so a chain value goes alone.
         let chain = position.chain.filter(|_| self.skip_to == 0);
+        let stored_in = match cx.cluster.predecessor_in(room) {
+            Some(replaced) => chain.is_none().then_some(replaced),
+            None => cx.cluster.oldest(),
+        };
+        let cluster = self.accepted_in.as_ref().or(position.epoch.and(stored_in));
+        let cluster = cluster.map(|id| format!(r#","cluster":{}"#, quoted(id)));
         cluster.into_iter().chain(chain.map(|chain| format!(r#","chain":"{}""#, Hex(&chain)))).collect()
     }
 
@@ -173,7 +179,8 @@ impl Cursor {
             return false;
         }
         let head = stream.head.max(stream.seq);
-        let is_of_cluster = !cx.cluster.is_recovered || self.accepted_in.as_ref() == cx.cluster.current();
+        let is_of_cluster =
+            !cx.cluster.has_lost_history() || self.accepted_in.as_ref() == cx.cluster.current();
         let before = match self.position {
             None if matches!(start, Start::Last(1..)) || self.doubted_epoch.is_some() => return false,
             None => head,

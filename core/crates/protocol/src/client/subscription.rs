@@ -176,7 +176,7 @@ impl Room {
         self.detach();
     }
 
-    fn on_reply(&mut self, cx: &mut Context, reply: Reply<'_>) -> Result<(), Garbled> {
+    fn on_reply(&mut self, cx: &mut Context, name: &str, reply: Reply<'_>) -> Result<(), Garbled> {
         let Some(command) = self.in_flight.take() else { return Ok(()) };
         let leads = |cursor: &Cursor| command == Command::Subscribe(cursor.ticket) && !cursor.is_paused;
         match (command, reply) {
@@ -185,6 +185,9 @@ impl Room {
             (Command::Subscribe(_), Ok(result)) => {
                 let reply = frames::parse(result)?;
                 self.remote = if self.cursors.iter().any(leads) { Remote::Open } else { Remote::Stale };
+                if matches!(self.remote, Remote::Open) {
+                    cx.cluster.note_followed(name);
+                }
                 self.visit(cx, &mut |cx, stream, it| {
                     if leads(it) { it.lead(cx, stream, &reply) } else { Ok(()) }
                 });
@@ -303,7 +306,7 @@ impl Subscriptions {
 
     pub(super) fn on_reply(&mut self, cx: &mut Context, room: &str, reply: Reply<'_>) -> Result<(), Garbled> {
         reply.as_ref().err().inspect(|error| cx.epochs.on_error(room, &Target::default(), error));
-        self.0.get_mut(room).map_or(Ok(()), |room| room.on_reply(cx, reply))
+        self.0.get_mut(room).map_or(Ok(()), |it| it.on_reply(cx, room, reply))
     }
 
     pub(super) fn on_push(&mut self, cx: &mut Context, name: &str, push: Push<'_>) {

@@ -129,6 +129,25 @@ fn h53_a_restored_cluster_voids_floors_and_positions() {
 }
 
 #[test]
+fn h53_a_position_that_is_passed_in_after_a_restore_is_checked() {
+    for (chain, expected) in [
+        (None, json!({"seq": "5", "epoch": "3", "cluster": "c1"})),
+        (Some([0; 32]), json!({"seq": "5", "epoch": "3", "chain": "00".repeat(32)})),
+    ] {
+        let mut client = Harness::connected(Config::default());
+        client.close_with(Cause::CloseCode(3000));
+        let connect = client.open();
+        client.refuse(&connect, ErrorCode::ClusterReplaced, json!({"cluster": "c2"}));
+        let connect = client.open();
+        client.welcome(&connect, json!({"cluster": "c2"}));
+
+        let stored = Position { epoch: Some(3), seq: 5, chain };
+        client.session.subscribe("a", Start::After(stored).into()).unwrap();
+        assert_eq!(client.command("subscribe")["since"], expected);
+    }
+}
+
+#[test]
 fn h53_a_recovery_keeps_the_position_for_the_edge_to_check_also_past_an_outdated_edge() {
     let (mut client, _) = following(SubscribeOptions::default());
     client.close_with(Cause::CloseCode(3000));
