@@ -179,7 +179,7 @@ impl ApiClients {
             _ if shape.room_age_s > 0 || drawn.keeping.is_some() => Some(0),
             kept => (kept > 0).then_some(kept.into()),
         };
-        let store = Store::sample(drawn, &mut random);
+        let store = Store::sample(drawn, in_cluster, &mut random);
         setup.attachments = store.as_ref().map(|it| it.rules);
         let workload = |index: usize| {
             setup.label = TENANTS[index].0.into();

@@ -33,6 +33,7 @@ use crate::world::{Event, World};
 
 /// The share of the model's runs that have a store, among those whose clocks are right.
 const WITH_STORE: Ppm = 400_000;
+const WITH_STORE_IN_CLUSTER: Ppm = 800_000;
 const PUTS_AGAIN: Ppm = 300_000;
 const BORROWED: Ppm = 300_000;
 const URL_LIFETIME: Duration = Duration::from_secs(1);
@@ -128,8 +129,9 @@ fn unix_ms(now: Instant) -> u64 {
 }
 
 impl Store {
-    pub(super) fn sample(drawn: &Drawn, random: &mut Random) -> Option<Self> {
-        (drawn.clocks.is_none() && random.chance(WITH_STORE)).then(|| Self::new(TENANTS.into(), random))
+    pub(super) fn sample(drawn: &Drawn, in_cluster: bool, random: &mut Random) -> Option<Self> {
+        let share = if in_cluster { WITH_STORE_IN_CLUSTER } else { WITH_STORE };
+        (drawn.clocks.is_none() && random.chance(share)).then(|| Self::new(TENANTS.into(), random))
     }
 
     fn new(tenants: Vec<TenantId>, random: &mut Random) -> Self {
