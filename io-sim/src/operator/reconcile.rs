@@ -67,7 +67,7 @@ impl World<'_> {
 
     /// The operator could read a shard's old history from `fork_op` up to the op `head`.
     fn note_witness(&mut self, shard: ShardId, fork_op: u64, head: u64) {
-        self.report_witness(shard, head);
+        self.report_witness(shard, fork_op, head);
         self.record(Record::Note(format!(
             "console: shard {} has a witness of ops {fork_op} to {head}",
             shard.0

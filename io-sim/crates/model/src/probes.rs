@@ -11,6 +11,7 @@ use crate::call::{Call, When};
 use crate::forks::Loss;
 use crate::forks::uncompared::Uncompared;
 use crate::generator::Generator;
+use crate::json::Members as _;
 use crate::state::{MESSAGE, Role, Room, State, UsedKey};
 use crate::{Setup, encryption, writes};
 
@@ -57,7 +58,7 @@ fn users(state: &State) -> BTreeSet<&str> {
 }
 
 /// Reads all that the model knows, and tries all that it forbids.
-pub(crate) fn audit(auditor: &Auditor, generator: &mut Generator) -> Vec<Probe> {
+pub(crate) fn audit(setup: &Setup, auditor: &Auditor, generator: &mut Generator) -> Vec<Probe> {
     let state = auditor.shards.latest();
     let losses = || auditor.losses.iter().filter(|loss| !loss.is_audited);
     let mut calls = Vec::new();
@@ -80,7 +81,7 @@ pub(crate) fn audit(auditor: &Auditor, generator: &mut Generator) -> Vec<Probe> 
     calls.extend(try_blocked(state));
 
     // A kept key must get its first result, and a lost one must be executed again.
-    let kept_keys = state.keys.iter().filter(|used| used.call.method != "revoke");
+    let kept_keys = state.keys.iter().filter(|used| can_repeat(setup, state, used));
     calls.extend(sample(generator, kept_keys.collect(), KEYS_MAX).into_iter().map(|used| repeat(used)));
     for loss in losses() {
         let lost_keys = &loss.last().keys[loss.kept().keys.len()..];
@@ -191,6 +192,12 @@ pub(crate) fn try_blocked(state: &State) -> Vec<Call> {
         calls.extend(direct.map(|(name, room)| publish_as(user, name, room)));
     }
     calls
+}
+
+/// Release 2 remembers only the key of an entry, and only while its room exists.
+fn can_repeat(setup: &Setup, state: &State, used: &UsedKey) -> bool {
+    let room = state.rooms.get(used.call.room()).filter(|room| room.epoch == used.result.number("epoch"));
+    used.call.method != "revoke" && (!setup.upgrades || (used.has_entry && room.is_some()))
 }
 
 /// A write again, under its key and as its user.

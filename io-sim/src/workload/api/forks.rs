@@ -257,9 +257,9 @@ impl World<'_> {
         self.api().workloads[0].restrict();
     }
 
-    pub(crate) fn report_witness(&mut self, shard: ShardId, head: u64) {
+    pub(crate) fn report_witness(&mut self, shard: ShardId, fork_op: u64, head: u64) {
         for workload in self.users.api.iter_mut().flat_map(|api| &mut api.workloads) {
-            workload.note_witness(shard.0.into(), head);
+            workload.note_witness(shard.0.into(), fork_op, head);
         }
     }
 

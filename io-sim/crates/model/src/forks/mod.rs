@@ -77,9 +77,11 @@ impl Loss {
         self.states.iter().rfind(|state| state.op <= head)
     }
 
-    /// Whether the lost history may have a change of this room that the model does not know.
+    /// Whether either history may have a change of this room that the model does not know.
     fn is_uncertain(&self, room: &str) -> bool {
-        self.unjudged.iter().any(|call| call.room() == room && call.method != "publish")
+        self.unjudged
+            .iter()
+            .any(|call| call.room() == room && (call.method != "publish" || self.fork.keeps_strays))
     }
 
     /// Whether a lost write was sent twice, and the new history may have its other copy: as a stray, or as the first
@@ -131,9 +133,10 @@ impl Auditor {
         people
     }
 
-    /// Notes that the operator has read a shard's last lost history up to the op `head`.
-    pub(crate) fn note_witness(&mut self, shard: u64, head: u64) {
-        if let Some(loss) = self.losses.iter_mut().rfind(|it| it.fork.shard == shard && !it.is_audited) {
+    /// Notes that the operator has read a shard's lost history from the op `fork_op` up to the op `head`.
+    pub(crate) fn note_witness(&mut self, shard: u64, fork_op: u64, head: u64) {
+        let last = self.losses.iter_mut().rfind(|it| it.fork.shard == shard);
+        if let Some(loss) = last.filter(|it| it.fork.certain_op == fork_op && !it.is_audited) {
             loss.witness = Some(Witness { head, before_plan: self.shards.latest().clone() });
         }
     }

@@ -150,7 +150,9 @@ fn check_deletion(kept: &Room, now: &Room) -> Verdict {
 
 fn check_room(kept: &Room, lost: &Room, now: &Room, time: u64) -> Verdict {
     for seq in lost.erased.range(..=kept.head()) {
-        require!(is_settled(now, *seq), "the lost erasure of entry {seq} was not repeated");
+        // An edit or a reaction is erased with its message, which retention may have removed since.
+        let is_orphan = kept.entry(*seq).is_some_and(|entry| (1..=now.removed.1).contains(&entry.parent));
+        require!(is_settled(now, *seq) || is_orphan, "the lost erasure of entry {seq} was not repeated");
     }
     require!(now.settings.is_immutable || !lost.settings.is_immutable, "`immutable` was not repeated");
 

@@ -113,7 +113,7 @@ fn a_lost_ban_is_owed_once_the_operator_has_read_it() {
     let mut scene = Scene::with(ban(2, 2)).fork(1);
     assert_eq!(check(&scene), Ok(()));
 
-    scene.auditor.note_witness(1, 2);
+    scene.auditor.note_witness(1, 1, 2);
     assert_violates(check(&scene), "bob has not become Banned again");
 
     scene.judge(repeated_ban("bob")).unwrap();

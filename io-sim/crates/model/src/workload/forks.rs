@@ -48,6 +48,14 @@ impl Workload {
 
     /// Reports a fork of any shard, before a client is answered from the new history.
     pub fn note_fork(&mut self, fork: &Fork, now: u64) {
+        // After a fork of the directory alone, an edge that is cut off could still finish a split.
+        self.end_visit(now, None);
+        for client in 0..CALLERS {
+            if !matches!(self.clients[client].link, Link::Closed { .. }) {
+                self.hang_up(client, now, None);
+            }
+        }
+
         if fork.is_own {
             let verdict = self.follow_fork(fork, now);
             self.keep_verdict(verdict);
@@ -61,8 +69,8 @@ impl Workload {
     }
 
     /// Reports that the operator has read a shard's lost history up to the op `head`, and will repeat its restrictions.
-    pub fn note_witness(&mut self, shard: u64, head: u64) {
-        self.auditor.note_witness(shard, head);
+    pub fn note_witness(&mut self, shard: u64, fork_op: u64, head: u64) {
+        self.auditor.note_witness(shard, fork_op, head);
         self.deletion.iter_mut().for_each(|deletion| deletion.note_witness(shard, head));
     }
 
@@ -136,12 +144,6 @@ impl Workload {
             }
         }
 
-        self.end_visit(now, None);
-        for client in 0..CALLERS {
-            if !matches!(self.clients[client].link, Link::Closed { .. }) {
-                self.hang_up(client, now, None);
-            }
-        }
         if self.deletion.is_some() {
             return Ok(());
         }

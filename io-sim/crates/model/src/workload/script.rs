@@ -160,7 +160,7 @@ impl Workload {
 
             // It covers what is left of an earlier audit.
             self.script.probes.clear();
-            self.script.prepend(probes::audit(&self.auditor, &mut self.generator));
+            self.script.prepend(probes::audit(&self.setup, &self.auditor, &mut self.generator));
             self.auditor.losses.iter_mut().for_each(|loss| loss.is_audited = true);
             self.script.is_audit_due = false;
             self.script.wants_restart = true;
