@@ -31,8 +31,10 @@ pub(super) struct Touched {
     erased: Vec<u64>,
     users: BTreeSet<String>,
     settings: BTreeSet<String>,
-    /// Lost entries may have expired whose commands the log no longer has.
+    /// Lost entries may have expired, or been erased, whose commands the log no longer has.
     has_gap: bool,
+    /// A lost change of a member has been erased, and so no longer names its user.
+    has_erased_member: bool,
 }
 
 impl Touched {
@@ -46,6 +48,7 @@ impl Touched {
             KIND_ERASURE => {
                 self.erased.extend(body()["erased"].as_str().and_then(|seq| seq.parse::<u64>().ok()));
             }
+            KIND_MEMBER if entry.erased.is_some() => self.has_erased_member = true,
             KIND_MEMBER => self.users.extend(body()["user"].as_str().map(String::from)),
             // The first entry is the room's creation.
             KIND_ROOM if body().get("kind").is_none() => {
@@ -94,6 +97,7 @@ impl Search<'_> {
                 users: BTreeSet::new(),
                 settings: BTreeSet::new(),
                 has_gap: false,
+                has_erased_member: false,
             };
             for position in first..=head {
                 history::read_one(chat, id, position, self.blocks, |record| {
@@ -106,6 +110,8 @@ impl Search<'_> {
 
             if first == chat.first(id) && first > chat.base(id) + 1 {
                 self.add_expired(&mut touched)?;
+            } else if touched.has_erased_member {
+                self.add_unnamed_members(&mut touched)?;
             }
             if first <= head || touched.has_gap || !touched.users.is_empty() || !touched.erased.is_empty() {
                 rooms.push(touched);
@@ -121,9 +127,6 @@ impl Search<'_> {
         let is_here = |tenant, room: &str| chat.rooms.find(&chat.forest, tenant, room) == Some(id);
         let mut source = Source::new(self.blocks);
 
-        let members = self.members.iter().filter(|it| is_here(it.tenant, it.room));
-        touched.users.extend(members.map(|it| String::from(it.user)));
-
         let epoch = chat.room_row(id).epoch;
         let expired = 1..touched.first - chat.base(id);
         for &LoggedErasure { erase, needs_moderator } in &self.erasures {
@@ -137,6 +140,19 @@ impl Search<'_> {
         order::sort(&mut touched.erased);
         touched.erased.dedup();
 
+        source.check()?;
+        self.add_unnamed_members(touched)
+    }
+
+    /// Adds the users whom lost entries may have named, if those entries can no longer be read.
+    fn add_unnamed_members(&mut self, touched: &mut Touched) -> Result<(), Unanswered> {
+        let chat = self.chat;
+        let id = touched.id;
+        let members =
+            self.members.iter().filter(|it| chat.rooms.find(&chat.forest, it.tenant, it.room) == Some(id));
+        touched.users.extend(members.map(|it| String::from(it.user)));
+
+        let mut source = Source::new(self.blocks);
         touched.has_gap = self.log.fork_time.is_none();
         if touched.has_gap {
             chat.scan_roster(&mut source, id, &[], &mut |user, member| {

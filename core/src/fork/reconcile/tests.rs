@@ -10,11 +10,11 @@ use crate::directory::{Change as DirectoryChange, NodeId, Recovery, RegionChange
 use crate::machine::{At, Machine as _};
 use crate::shard::limits::Limits;
 use crate::shard::lineage::{ForkPlan, Survivor};
-use crate::wire::chat::{Command, JSON, KIND_MESSAGE, Key, MessageEvent, Outcome, Publish};
+use crate::wire::chat::{Command, Erase, JSON, KIND_MESSAGE, Key, MessageEvent, Outcome, Publish};
 use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
 use crate::wire::people::repair::{ROWS_MAX, UserRow, UserTable, admin_command, member_body};
 use crate::wire::retention::Retain;
-use crate::wire::rooms::{Change, KIND_MEMBER, Subject};
+use crate::wire::rooms::{Change, KIND_MEMBER, Subject, encode_erasure};
 
 const TENANT: TenantId = TenantId(1);
 const SECOND_SHARD: ShardId = ShardId(2);
@@ -299,6 +299,40 @@ fn a_profile_that_may_be_newer_than_the_fork_stays_due_also_after_the_upgrade() 
         assert_eq!(shard.erased("old"), [true]);
         assert_eq!(only_verdict(shard.reconcile(&witness)), Verdict::Waits(UNDATED_PROFILE.into()));
     }
+}
+
+#[test]
+fn a_lost_ban_is_repeated_although_its_entry_was_erased() {
+    let witness = lose(|old| {
+        old.set_role("old", Role::Banned);
+
+        let epoch = old.chat.room(TENANT, "old").unwrap().epoch;
+        let mut erasure_of_last = Vec::new();
+        let mut sink = |entry: MessageEvent<'_>| {
+            let MessageEvent { tenant, room, seq, author, key: of, .. } = entry;
+            let key = Key::opaque("erasure");
+            let erase = Erase {
+                tenant,
+                room,
+                user: "operator",
+                key,
+                epoch,
+                seq,
+                author,
+                of,
+                salt: [1; 16],
+                now: false,
+            };
+            erasure_of_last.clear();
+            encode_erasure(erase, &entry, &mut erasure_of_last).unwrap();
+        };
+        old.chat.messages(TENANT, "old", &mut old.disk.clone(), &mut sink).unwrap();
+        old.execute(&erasure_of_last);
+    });
+
+    let mut shard = Shard::new(3);
+    shard.reconcile(&witness);
+    assert_eq!(shard.role("old"), Role::Banned);
 }
 
 #[test]

@@ -157,12 +157,15 @@ fn check_room(kept: &Room, lost: &Room, now: &Room, time: u64) -> Verdict {
     require!(now.settings.is_immutable || !lost.settings.is_immutable, "`immutable` was not repeated");
 
     for (user, wanted) in &lost.users {
+        let is_named = decisions(lost, kept.head(), user, "role").any(|it| !lost.erased.contains(&it.seq));
         let before = kept.standing(user);
         let standing = now.standing(user);
         let is_set_since = |field| decisions(now, kept.head(), user, field).any(is_by_another_client);
 
         let has_role = match wanted.role {
             Role::Banned => standing.role == Role::Banned,
+            // The file's log may no longer have the command of an erased entry.
+            _ if !is_named => true,
             // A room keeps its last owner.
             role if role >= before.role || !before.role.is_member() || before.role == Role::Owner => true,
             role => standing.role <= role || standing.joined != before.joined,
