@@ -164,6 +164,17 @@ impl Splits {
         core::iter::successors(self.origin(shard), |it| self.origin(it.from))
     }
 
+    /// What `find` gives for a shard, or else for the nearest shard from which it has inherited rooms of this tenant.
+    pub(crate) fn inherited<T>(
+        &self,
+        tenant: TenantId,
+        shard: ShardId,
+        find: impl Fn(ShardId) -> Option<T>,
+    ) -> Option<T> {
+        find(shard)
+            .or_else(|| self.ancestry(shard).filter(|it| it.tenant == tenant).find_map(|it| find(it.from)))
+    }
+
     /// The new shard's number in the last split that has changed a shard's buckets of a tenant, or zero.
     pub(crate) fn last(&self, tenant: TenantId, shard: ShardId) -> u32 {
         self.all
@@ -180,6 +191,18 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_new_shard_inherits_the_cursor_of_its_source_only_for_its_own_tenant() {
+        let tenant = TenantId(7);
+        let split = Split { tenant, from: ShardId(1), to: ShardId(2), span: (0, 9), op: 50, forks: 0 };
+        let mut splits = Splits::default();
+        splits.add(split, &mut alloc::vec![split.from]);
+
+        let op_in_cursor = |shard| (shard == split.from).then_some(40);
+        assert_eq!(splits.inherited(tenant, split.to, op_in_cursor), Some(40));
+        assert_eq!(splits.inherited(TenantId(8), split.to, op_in_cursor), None);
+    }
 
     proptest! {
         #[test]

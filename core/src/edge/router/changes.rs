@@ -14,7 +14,11 @@ impl Edge {
             let forks = self.shards.forks_since(&self.env, user.tenant, cursor.cluster)?;
             let forks = forks
                 .ok_or(Refusal::void_cursor("is a cursor of another cluster, or from before a restore"))?;
-            if cursor.parts.iter().any(|part| forks.get(&part.shard).is_some_and(|fork| *fork < part.op)) {
+
+            // A cursor from before a split stands for the new shard too, which may have lost what it inherited.
+            let find = |shard| cursor.parts.iter().find(|part| part.shard == shard);
+            let part_of = |shard| self.env.routing.splits().inherited(user.tenant, shard, find);
+            if forks.iter().any(|(shard, fork)| part_of(*shard).is_some_and(|part| *fork < part.op)) {
                 return Err(Refusal::void_cursor("includes changes that a recovery or a promotion has lost"));
             }
         }
