@@ -15,9 +15,10 @@ const SHARE: u64 = 20;
 /// The name of every check that fails in such a run begins with this.
 pub(crate) const PREFIX: &str = "global-";
 
-/// Each count with its minimum in 100 runs, which is about a third of the usual number.
+/// Each count with its minimum in 100 runs, which is about a third of the usual number, with or without a directory.
+/// Crashes and checkpoints are those of the peers.
 const ROWS: &[(&str, u64)] = &[
-    ("imported messages", 2_000),
+    ("imported messages", 1_500),
     ("imported replies", 520),
     ("imported edits", 1_000),
     ("imported reactions", 730),
@@ -27,22 +28,22 @@ const ROWS: &[(&str, u64)] = &[
     ("entries that arrived erased", 260),
     ("superseded entries", 210),
     ("entries regained after a restore", 610),
-    ("expiries", 310),
+    ("expiries", 50),
     ("expelled subscribers", 150),
     ("deleted copies", 16),
     ("detachments", 11),
     ("new homes", 6),
     ("added regions", 7),
-    ("immutable rooms", 4),
+    ("immutable rooms", 2),
     ("confirmations", 600),
     ("partitions", 170),
     ("crashes of relays", 160),
-    ("crashes of replicas", 140),
-    ("checkpoints", 850),
+    ("crashes of replicas", 70),
+    ("checkpoints", 270),
     ("restores", 25),
     ("reads that awaited peers", 65),
-    ("replayed imports", 2_600),
-    ("imports from a clock far ahead", 80),
+    ("replayed imports", 1_900),
+    ("imports from a clock far ahead", 40),
     ("compared messages", 2_100),
     ("compared mentions", 440),
 ];

@@ -14,6 +14,8 @@ use crate::world::random::Random;
 pub(super) const ROOMS: [&str; 2] = ["world", "team"];
 /// Writes aim at the newest entries, so that regions often choose the same.
 const RECENT: usize = 4;
+/// A fraction of what a run writes to a room.
+const RETAINED_BYTES: &str = "1500";
 
 #[derive(Debug)]
 pub(super) struct Room {
@@ -88,6 +90,9 @@ impl Relays {
                     "members": [USERS[1], USERS[2], MENTIONED],
                     "regions": Vec::from_iter(regions.map(|it| REGIONS[it])),
                 });
+                if self.has_retention && at == 0 {
+                    request["retain_bytes"] = RETAINED_BYTES.into();
+                }
                 if let Start::AlsoIn(other) = start {
                     // Each attempt must be equal too. A title would belong to two entries, of which one may be erased.
                     request["kind"] = ["open", "private"][other % 2].into();
@@ -214,7 +219,7 @@ impl Relays {
             0 | 1 => ("room_update", json!({"title": self.text(OUTSIDE_ENTRIES)})),
             2 => ("room_update", json!({"meta": self.text(OUTSIDE_ENTRIES)})),
             3 if self.has_retention => {
-                ("room_update", json!({"retain_bytes": self.random.pick(&["0", "1500"])}))
+                ("room_update", json!({"retain_bytes": self.random.pick(&["0", RETAINED_BYTES])}))
             }
             4 => ("member_remove", json!({"user": user})),
             5 => ("member_set", json!({"user": user, "muted": self.random.chance(400_000)})),
