@@ -225,6 +225,11 @@ pub enum ClientEvent {
         room: String,
         what: String,
     },
+    /// The message of the refusal that follows may have been stored by an earlier attempt.
+    #[doc(hidden)]
+    Uncertain {
+        body: String,
+    },
     /// The change stream has refused its cursor as one of another history. It reads from the start again.
     #[doc(hidden)]
     CursorReplaced,

@@ -87,12 +87,16 @@ impl World<'_> {
         self.cluster.machines[volume.host].cached = volume.cached;
 
         for VolumeFile { place, image, life } in volume.files {
-            if self.processes[place].life == life {
-                self.lost.put_back(place);
-            } else {
-                // Its replica has run on another file, so its peers may reject this one.
-                self.lost.reformat(place);
+            let has_run = self.processes[place].life != life;
+            if has_run {
                 self.processes[place].disk.as_mut().expect("replicas have disks").put_back(image);
+            }
+
+            if has_run && self.is_current(place) {
+                // Its peers have met its replica on another file, so they may reject this one.
+                self.lost.reformat(place);
+            } else {
+                self.lost.put_back(place);
             }
         }
     }

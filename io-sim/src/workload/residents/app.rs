@@ -328,7 +328,12 @@ impl App {
                 self.alone.extend(is_alone.then_some(room));
             }
             (_, Ok(_)) => {}
-            (Pending::Publish { room, body, .. }, Err(failure)) => self.on_refusal(room, &body, &failure),
+            (Pending::Publish { room, body, .. }, Err(failure)) => {
+                if matches!(failure, Failure::Uncertain(_)) {
+                    self.events.push(ClientEvent::Uncertain { body: body.clone() });
+                }
+                self.on_refusal(room, &body, &failure);
+            }
             (Pending::Invite(room), Err(failure)) => self.on_refusal(room, "an invitation", &failure),
             (pending, Err(failure)) => self.fail(format!("{pending:?}: {failure}")),
         }

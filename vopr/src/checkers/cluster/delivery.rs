@@ -31,6 +31,8 @@ struct Received {
 pub(super) struct Delivery {
     /// By body.
     acknowledged: BTreeMap<String, Acknowledgement>,
+    /// The bodies whose outcome a fork has hidden. A later fork may return to the history that has them.
+    uncertain: BTreeSet<String>,
     /// All that subscribers have received at each position.
     received: BTreeMap<(RoomKey, u64), Vec<Received>>,
     /// The first entry that each user has written to a room. It proves that the room exists, and that the user may enter it.
@@ -100,6 +102,7 @@ impl Delivery {
                 self.acknowledged.insert(body.clone(), Acknowledgement { room, seq: *seq, origin });
             }
             ClientEvent::Created { room } => _ = self.written.entry((user, room.clone())).or_insert(origin),
+            ClientEvent::Uncertain { body } => _ = self.uncertain.insert(body.clone()),
             ClientEvent::Subscribing { room, after } => {
                 self.subscriptions.insert((user, room.clone()), *after);
             }
@@ -138,7 +141,7 @@ impl Delivery {
         let mut bodies = BTreeSet::new();
         for Entry { body, .. } in end.rooms.values().flatten().filter(|entry| entry.is_message) {
             require(bodies.insert(body), || format!("{body} is stored twice"))?;
-            require(self.acknowledged.contains_key(body), || {
+            require(self.acknowledged.contains_key(body) || self.uncertain.contains(body), || {
                 format!("{body} is stored, but was never acknowledged")
             })?;
         }
