@@ -102,7 +102,8 @@ pub(crate) fn sample(chance: Ppm, seed: u64) -> u64 {
 impl World<'_> {
     /// Takes the branches that a replica has reached since the last check, and may schedule a fault.
     pub(crate) fn target_branches(&mut self, place: Place, reached: Marks) {
-        if self.drawn.branches == 0 || self.healed || reached == Marks::default() {
+        if self.drawn.branches == 0 || self.healed || reached == Marks::default() || self.is_in_model_phase()
+        {
             return;
         }
         if !RARE.iter().any(|mark| reached.has(*mark)) || !self.random.chance(FAULT_CHANCE) {
@@ -120,7 +121,7 @@ impl World<'_> {
     pub(crate) fn inject_at_branch(&mut self, place: Place, whom: Whom, how: How) {
         let may_end = self.now > Instant(0).after(self.drawn.faulty_for / 3) && !self.needs_more_wraps();
         // The operator of a cluster with a directory has tasks until the planned end.
-        let last = may_end && !self.has_agents() && !self.is_in_model_phase() && self.random.chance(LAST);
+        let last = may_end && !self.has_agents() && self.random.chance(LAST);
         // A run that is healed here usually gets no fault, so the decision has to play out alone.
         if !last || self.random.chance(400_000) {
             self.crash_targets(place, whom, how);

@@ -191,7 +191,8 @@ impl Auditor {
             Seen::Sent(call) => {
                 let stream = self.streams.get_mut(&call.client).expect("it has logged in");
                 stream.offered = call.new_token.clone().map(|token| Login { token, ..call.login.clone() });
-                if matches!(call.method, "block" | "unblock") {
+                // The first attempt may have made the change, before a later connection began.
+                if matches!(call.method, "block" | "unblock") && !call.is_retry {
                     self.owe_blocks(call, start);
                 }
             }

@@ -78,6 +78,10 @@ pub(crate) struct Call {
     pub(crate) floors: Floors,
     /// The error for a deliberate mistake in it.
     pub(crate) mistake: Option<&'static str>,
+    /// An earlier attempt has had no answer.
+    pub(crate) is_retry: bool,
+    /// It may be executed under release 2.
+    pub(crate) is_early: bool,
 }
 
 pub(crate) const WRITES: [&str; 24] = [

@@ -255,7 +255,7 @@ impl Generator {
 
     pub(crate) fn choose_early(&mut self, context: Context<'_>) -> Call {
         self.early_calls = self.early_calls.map(|left| left.saturating_sub(1));
-        self.choose_addition(context)
+        Call { is_early: true, ..self.choose_addition(context) }
     }
 
     /// A call that adds members, a thread, an edit or a reaction, under the same rules as in release 2.

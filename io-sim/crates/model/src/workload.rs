@@ -425,6 +425,7 @@ impl Workload {
         self.last_id += 1;
         let Client { attempt: Some(attempt), login, .. } = &mut self.clients[client] else { return };
         (attempt.sent, attempt.call.login) = (Ok(self.last_id), login.clone());
+        attempt.call.is_retry = attempt.follows_unknown;
         let call = attempt.call.clone();
         let mut frame = json!({"id": self.last_id, call.method: call.members});
         call.acting.iter().for_each(|user| frame["as"] = json!(user));

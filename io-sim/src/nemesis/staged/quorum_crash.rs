@@ -50,7 +50,11 @@ impl World<'_> {
         }
         // One crash starts a view in many shards, and each of those would cause further crashes.
         let chance = AT_NEW_VIEW / self.pace() / self.groups.len() as u32;
-        if self.drawn.ambushes.is_some() && !self.healed && self.random.chance(chance) {
+        if self.drawn.ambushes.is_some()
+            && !self.healed
+            && !self.is_in_model_phase()
+            && self.random.chance(chance)
+        {
             let lasting = Duration::from_micros(self.random.within(500..=40_000));
             self.isolate_quorum(shard, lasting);
         }

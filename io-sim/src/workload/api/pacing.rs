@@ -14,6 +14,7 @@ use crate::faults::mix;
 use crate::nemesis::Trouble;
 use crate::workload::notices::Notice;
 use crate::world::World;
+use crate::world::random::Ppm;
 
 /// The calls that follow healing. This and the next counts are for all tenants together.
 const HEALED_LEAST: u32 = 24;
@@ -26,6 +27,8 @@ const DURING_OPERATION: Duration = Duration::from_millis(1_500);
 const AFTER_OPERATION: Duration = Duration::from_millis(400);
 /// The most calls between two faults of the model phase.
 const FAULT_DISTANCE: u64 = 40;
+/// The share of the model phase in which the run's frame faults apply. Each lost frame holds up a whole round.
+const FRAMES_FAIL: Ppm = 500_000;
 const PHASE_MAX: Duration = Duration::from_secs(3);
 /// The model phase ends if no call is judged for this long.
 const STALL_MAX: Duration = Duration::from_millis(1_200);
@@ -98,6 +101,9 @@ impl World<'_> {
             && self.api().calls_left() > ORDINARY_CALLS + HEALED_LEAST
         {
             let judged = self.api().pacing.judged;
+            let frames_fail = judged > 0 && self.random.chance(FRAMES_FAIL);
+            self.network.set_calm(!frames_fail);
+
             self.run_until(self.now.after(POLL));
             if self.api().pacing.judged > judged {
                 stalls_at = self.now.after(STALL_MAX);

@@ -32,6 +32,11 @@ fn full_tables(chat: &Chat) -> impl Iterator<Item = Table> + use<> {
     tables.into_iter().filter(|(_, is_full)| *is_full).map(|(table, _)| table)
 }
 
+/// A file without spare blocks gets a release, but not its tables.
+fn has_all_features(chat: &Chat) -> bool {
+    chat.release() >= STRICT_RELEASE && chat.capacity().revocations > 0
+}
+
 /// Encrypted and global rooms count only where devices and relays use them.
 fn feature_of(method: &str) -> Option<Feature> {
     Some(match method {
@@ -75,7 +80,7 @@ impl World<'_> {
 
         let is_strict = |shard: &ShardId| {
             let places = self.groups.get(shard).into_iter().flat_map(|group| &group.places);
-            places.filter_map(|place| self.replica(*place)).any(|it| it.machine().release() >= STRICT_RELEASE)
+            places.filter_map(|place| self.replica(*place)).any(|it| has_all_features(it.machine()))
         };
         let tenants = self.cluster.seen.directory.tenants.iter().filter(|it| TENANTS.contains(&it.id));
         let mut shards = tenants.flat_map(|it| &it.shards).peekable();
@@ -113,9 +118,6 @@ impl World<'_> {
         self.api().pacing.judged += replies + refusals;
         self.users.operations += u64::from(replies + refusals);
         if replies > 0 {
-            if self.is_in_model_phase() {
-                self.network.set_calm(false);
-            }
             self.tally(Tally::Judged { replies, during_faults: !self.healed });
         }
     }

@@ -102,7 +102,8 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
     if setup.shares.is_some() {
         quotas::charge(&mut next, write, result);
     }
-    if call.key().is_some() {
+    // In release 2, a command that changes nothing leaves its key unused.
+    if call.key().is_some() && (has_entry || !call.is_early) {
         next.keys.push(Rc::new(UsedKey { call: call.clone(), result: result.clone(), has_entry }));
     }
     if let Some(room) = next.rooms.get_mut(result["room"].as_str().unwrap_or(call.room())) {
