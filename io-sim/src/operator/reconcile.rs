@@ -26,6 +26,11 @@ const PEERS_WITHIN: Duration = Duration::from_secs(8);
 /// Longer than an edge takes to notice that another has given up a comparison.
 const COMPARED_WITHIN: Duration = Duration::from_secs(15);
 
+/// Whether a step waits for a choice of the operator, which then gives `--skip`.
+fn needs_decision(verdict: &Verdict) -> bool {
+    matches!(verdict, Verdict::Waits(advice) if advice.ends_with("appoint one") || advice.ends_with("Then skip this"))
+}
+
 struct Changes(Vec<LostChange>);
 
 impl ChangeSink for Changes {
@@ -170,6 +175,10 @@ impl Console<'_, '_> {
         let now = self.world.operator_time().as_nanos() as u64;
         let mut steps = Planner::new(self, &directory, now).plan(witnesses);
         steps.retain(|it| it.verdict != Verdict::Report && !(skips_peers && it.verdict.awaits_peer()));
+        for step in steps.extract_if(.., |it| needs_decision(&it.verdict)) {
+            self.note(format!("{}: skipped after {:?}", step.what, step.verdict));
+            self.world.tally(Tally::Excused("skipped-step"));
+        }
 
         let mut waiting = Vec::new();
         let mut failed_room = None;
