@@ -362,7 +362,9 @@ fn names_what_is_lost(command: &Command, error: &Failure) -> bool {
     match &*error.name {
         "room_unknown" | "room_deleted" => true,
         // Another entry may have the parent's position now.
-        "position_ahead" | "forbidden" => matches!(command, Command::Send(draft) if draft.parent > 0),
+        "position_ahead" | "forbidden" | "not_erasable" => {
+            matches!(command, Command::Send(draft) if draft.parent > 0)
+        }
         _ => false,
     }
 }
