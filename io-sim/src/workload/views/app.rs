@@ -102,7 +102,7 @@ impl App {
         for exchanges in 0.. {
             assert!(exchanges < EXCHANGES_MAX, "a client is busy without end");
             self.device.process.run_tasks();
-            self.followers.iter_mut().for_each(|it| it.take_updates(turn));
+            self.followers.iter_mut().for_each(|it| it.take_updates(turn, self.device.is_closed));
             self.audit.iter_mut().for_each(|audit| audit.take_truth(turn));
             if !self.device.exchange(turn) && !self.device.process.has_work() {
                 break;
@@ -183,6 +183,7 @@ impl App {
     pub(super) fn begin_audit(&mut self, turn: &mut Turn<'_, '_>) {
         if self.name != BACKEND {
             self.timelines.iter_mut().for_each(|it| it.begin_audit(turn));
+            self.followers.iter_mut().for_each(Follower::begin_audit);
             self.audit = Some(Audit { read_at: Some(turn.now()), ..Audit::default() });
         }
     }
@@ -193,6 +194,7 @@ impl App {
         let now = turn.now();
         let mut has_acted = audit.read_at.take_if(|at| *at <= now).is_some();
         if has_acted {
+            self.device.proxy.push_probes();
             let mut rooms = BTreeMap::from_iter(self.timelines.iter().map(|it| (it.room, false)));
             rooms.extend(self.followers.iter().map(|it| (it.room, true)));
             audit.reading = Some(Box::pin(Truth::read(self.client(), rooms)));

@@ -38,6 +38,8 @@ pub(super) struct Conduct {
 struct Connection {
     welcome: Value,
     in_flight: BTreeMap<u64, Command>,
+    /// When each unanswered command was sent.
+    sent_at: BTreeMap<u64, Instant>,
     /// When the write with each key may be sent again.
     retry_from: BTreeMap<String, Instant>,
     /// When the token expires, unless the client has asked for another.
@@ -128,6 +130,7 @@ impl Conduct {
             _ => None,
         };
 
+        self.connection.sent_at.insert(command.id, now);
         self.connection.in_flight.insert(command.id, command.clone());
         fault.map_or(Ok(()), |fault| Err(format!("sends {method} {params} {fault}")))
     }
@@ -159,6 +162,7 @@ impl Conduct {
             self.has_expired_token = self.connection.in_flight.values().all(|it| it.method != "refresh");
         }
 
+        self.connection.sent_at.remove(&number(&frame["id"]));
         let command = self.connection.in_flight.remove(&number(&frame["id"]));
         match &command {
             Some(command) if error.is_object() => self.on_error(now, command, error),
@@ -214,10 +218,12 @@ impl Conduct {
     }
 
     /// Checks that a client with no more outputs has done all that is due.
-    pub(super) fn on_idle(&self, now: Instant) -> Result<(), String> {
+    pub(super) fn on_idle(&self, now: Instant, reply_timeout: Duration) -> Result<(), String> {
         let connection = &self.connection;
         let fault = if connection.owes_pong {
             "does not answer the edge's ping"
+        } else if connection.sent_at.values().any(|at| at.after(reply_timeout) <= now) {
+            "stays with an edge that does not answer"
         } else if connection.expires.is_some_and(|at| at <= now) {
             "lets its token expire, and has not asked for another"
         } else if connection.shard_errors >= SHARD_ERRORS_MAX && self.edges > 1 {

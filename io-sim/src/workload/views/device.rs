@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tigerchat_client_sim::{Backoff, Cause, Config, Output, Process, Session, State};
+use tigerchat_client_sim::{Backoff, Cause, Config, ErrorCode, Output, Process, Session, State};
 use tigerchat_core::types::Instant;
 
 use super::conduct::Conduct;
-use super::proxy::{Command, Input, Proxy};
+use super::proxy::{Command, Input, Proxy, error};
 use super::store::Store;
 use super::turn::{CONDUCT, OUTBOX, Turn};
 use super::{BACKEND, TENANT};
@@ -83,10 +83,25 @@ impl Device {
         self.idle_at = None;
     }
 
+    /// Ends the client in one of the ways after which it must not connect again.
     pub(super) fn close(&mut self, turn: &mut Turn<'_, '_>) {
+        let now = turn.now();
+        let state = self.process.client().state();
+        let is_connected = matches!(*state.borrow(), State::Connected(_));
+        let revoked = json!({"error": error(ErrorCode::TokenRevoked, 0)}).to_string();
+        let close_code = Cause::CloseCode(turn.pick(&[3500, 3502, 3999]));
+        let way = turn.scene.random.below(if is_connected { 4 } else { 2 });
+
         self.is_closed = true;
-        let end = if turn.percent(50) { Session::close } else { Session::log_out };
-        self.input(turn, end);
+        self.input(turn, |session| match way {
+            0 => session.close(),
+            1 => session.log_out(),
+            2 => session.on_frame(now, revoked.as_bytes()),
+            _ => session.on_close(now, close_code),
+        });
+        if !matches!(*state.borrow(), State::Closed(_)) {
+            turn.violate(CONDUCT, "continues after a logout, a revocation or a final close code");
+        }
     }
 
     /// Requires that the next write reaches the store with these fields, unless the outbox is full.
@@ -135,7 +150,7 @@ impl Device {
     /// Ends a turn, and returns when the next is due.
     pub(super) fn rest(&mut self, turn: &mut Turn<'_, '_>) -> Option<Instant> {
         self.idle_at = Some(turn.now());
-        judge(turn, CONDUCT, self.conduct.on_idle(turn.now()));
+        judge(turn, CONDUCT, self.conduct.on_idle(turn.now(), self.config.reply_timeout));
 
         let counted = self.process.client().pending_writes();
         let stored = self.store.writes().count();
@@ -198,7 +213,8 @@ impl Device {
             }
             Output::Remove(ticket) => judge(turn, OUTBOX, self.store.remove(ticket)),
             Output::Written(ticket, result) => {
-                let verdict = self.store.on_outcome(turn, ticket, &result);
+                let verdict =
+                    self.store.on_outcome(turn, ticket, &result, self.conduct.has_feature("people"));
                 judge(turn, OUTBOX, verdict);
             }
             Output::State(state) => self.on_state(turn, state),

@@ -37,6 +37,9 @@ pub(super) struct Follower {
     /// The chain value of each entry.
     copy: BTreeMap<u64, [u8; 32]>,
     is_live: bool,
+    /// What it has yet to receive in this audit.
+    awaits_signal: bool,
+    awaits_marker: bool,
     present: Option<BTreeSet<String>>,
     /// The number of present users, while no single changes arrive.
     count: Option<u64>,
@@ -70,6 +73,8 @@ impl Follower {
             from: matches!(options.start, Start::After(_)).then_some(1),
             copy: BTreeMap::new(),
             is_live: false,
+            awaits_signal: false,
+            awaits_marker: false,
             present: None,
             count: None,
             cluster_changes: device.cluster_changes,
@@ -120,7 +125,7 @@ impl Follower {
         }
     }
 
-    pub(super) fn take_updates(&mut self, turn: &mut Turn<'_, '_>) {
+    pub(super) fn take_updates(&mut self, turn: &mut Turn<'_, '_>, is_closed: bool) {
         while !self.is_stalled {
             let step = match &mut self.source {
                 Source::Opening(pending) => {
@@ -133,6 +138,7 @@ impl Follower {
             match step {
                 None => return,
                 Some(Ok(())) => {}
+                Some(Err(_)) if is_closed => self.end(turn),
                 Some(Err(error)) => self.on_error(turn, &error),
             }
         }
@@ -140,7 +146,6 @@ impl Follower {
 
     fn on_error(&mut self, turn: &mut Turn<'_, '_>, error: &Error) {
         match error {
-            Error::Failed(Failure::Closed | Failure::LoggedOut) => self.end(turn),
             Error::Failed(Failure::ChainBroken { seq }) if turn.scene.altered.contains(seq) => self.end(turn),
             _ if self.options.markers && error.code() == Some(ErrorCode::Unsupported) => self.end(turn),
             _ => {
@@ -180,8 +185,8 @@ impl Follower {
             Update::PresenceCount { users, counts_only } if self.options.presence_counts => {
                 self.count = counts_only.then_some(users);
             }
-            Update::Marker { .. } if self.options.markers => {}
-            Update::Signal { .. } => {}
+            Update::Marker { .. } if self.options.markers => self.awaits_marker = false,
+            Update::Signal { .. } => self.awaits_signal = false,
             _ => turn.violate(RESUME, format_args!("gets {update:?} with {:?}", self.options)),
         }
     }
@@ -239,6 +244,11 @@ impl Follower {
         }
     }
 
+    pub(super) fn begin_audit(&mut self) {
+        self.awaits_signal = true;
+        self.awaits_marker = self.options.markers;
+    }
+
     pub(super) fn compare(&self, truth: &Truth) -> Result<(), String> {
         let name = format!("the subscription {:?} to {}", self.reader, self.room);
         let room =
@@ -255,6 +265,10 @@ impl Follower {
         if let Some(entry) = owed.symmetric_difference(&held).next() {
             let verb = if owed.contains(entry) { "lacks" } else { "should not have" };
             return Err(format!("{name} {verb} the entry {entry:?}"));
+        }
+
+        if self.awaits_signal || self.awaits_marker {
+            return Err(format!("{name} gets no signals, or no markers"));
         }
 
         let is_right = match self.count {

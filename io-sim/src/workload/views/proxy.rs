@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tigerchat_client_sim::{Cause, ErrorCode};
 use tigerchat_core::types::{ConnectionId, Instant};
 
+use super::BACKEND;
 use super::turn::{Turn, items, number, text};
 use crate::world::sockets::SocketInput;
 
@@ -78,6 +79,9 @@ struct Link {
     /// Replies that pushes overtake, by their time of arrival and their id.
     delayed: BTreeMap<(Instant, u64), Input>,
     forwarded: BTreeMap<u64, Command>,
+    is_open: bool,
+    /// Whether the last `subscribe` for each room has asked for markers.
+    markers: BTreeMap<String, bool>,
     has_people: bool,
     /// The client cannot notice a missing entry of a thread.
     has_thread: bool,
@@ -119,7 +123,7 @@ impl Proxy {
     /// Ends the connection in one of the ways after which a client must connect again.
     pub(super) fn disturb(&mut self, turn: &mut Turn<'_, '_>) {
         let input = match turn.scene.random.below(20) {
-            _ if self.link.socket.is_none() => return,
+            _ if !self.link.is_open => return,
             0 => {
                 turn.note("has a silent connection");
                 self.link.is_silent = true;
@@ -134,6 +138,16 @@ impl Proxy {
             }
         };
         self.link.inputs.push_back(input);
+    }
+
+    /// Pushes a signal to each subscription, and a marker to those that have asked. Real ones may be lost or absent.
+    pub(super) fn push_probes(&mut self) {
+        for (room, has_markers) in &self.link.markers {
+            let signal = json!({"push": {"room": room, "signal": {"user": BACKEND, "body": 0}}});
+            let marker = json!({"push": {"room": room, "marker": {"user": BACKEND, "seq": 0}}});
+            self.link.inputs.push_back(Input::of(signal));
+            self.link.inputs.extend(has_markers.then(|| Input::of(marker)));
+        }
     }
 
     pub(super) fn send(&mut self, turn: &mut Turn<'_, '_>, mut frame: String, command: Option<Command>) {
@@ -153,7 +167,10 @@ impl Proxy {
         if let Some(key) = command.key() {
             self.keys.entry(key.into()).or_insert(KeyState::Forwarded);
         }
-        self.link.has_thread |= command.method == "subscribe" && !command.params["thread"].is_null();
+        if command.method == "subscribe" {
+            self.link.has_thread |= !command.params["thread"].is_null();
+            self.link.markers.insert(text(&command.params["room"]).into(), command.params["markers"] == true);
+        }
         self.link.forwarded.insert(command.id, command);
         turn.world.write_socket(socket, frame);
     }
@@ -194,7 +211,10 @@ impl Proxy {
         while let Some(input) = self.link.socket.and_then(|socket| turn.world.read_socket(socket)) {
             match input {
                 _ if self.link.is_silent => {}
-                SocketInput::Opened => self.link.inputs.push_back(Input::Opened),
+                SocketInput::Opened => {
+                    self.link.is_open = true;
+                    self.link.inputs.push_back(Input::Opened);
+                }
                 SocketInput::Closed => self.cut(),
                 SocketInput::Frame(frame) => self.on_frame(turn, frame),
             }
@@ -220,6 +240,10 @@ impl Proxy {
                 self.keys.insert(key.into(), KeyState::Committed);
                 let unknown = error(ErrorCode::OutcomeUnknown, turn.pick(&[0, 20, 150]));
                 self.link.inputs.push_back(Input::of(json!({"id": command.id, "error": unknown})));
+            }
+            None if value["rooms"].is_object() && self.injects(turn) => {
+                let page = json!({"rooms": [], "unread": 0, "more": false, "partial": true});
+                self.link.inputs.push_back(Input::of(json!({"id": command.id, "rooms": page})));
             }
             None if is_read && !turn.scene.is_at_rest && turn.percent(3 * self.rate) => {
                 self.link.delayed.insert((turn.within_ms(120), command.id), Input::Frame(frame, value));
@@ -250,7 +274,7 @@ impl Proxy {
     }
 }
 
-fn error(code: ErrorCode, retry_after_ms: u64) -> Value {
+pub(super) fn error(code: ErrorCode, retry_after_ms: u64) -> Value {
     let entry = code.entry();
     json!({
         "code": entry.code,

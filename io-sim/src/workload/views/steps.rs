@@ -23,7 +23,7 @@ const REACTIONS_OF_USER: u32 = 12;
 /// The most timelines of an application, and the most subscriptions.
 const SCREENS_MAX: usize = 3;
 /// Longer than any edge's limit for a frame.
-const HUGE_BODY: usize = 70_000;
+pub(super) const HUGE_BODY: usize = 70_000;
 
 /// One of the newest entries of a room that `fits`.
 fn recent(turn: &mut Turn<'_, '_>, room: &str, fits: impl Fn(&Entry) -> bool) -> Option<Entry> {

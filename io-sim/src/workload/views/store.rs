@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use tigerchat_client_sim::json::Hex;
-use tigerchat_client_sim::{ErrorCode, Failure, QueuedWrite, Receipt, Ticket, is_keyed};
+use tigerchat_client_sim::{ErrorCode, Failure, QueuedWrite, Receipt, ServerError, Ticket, is_keyed};
 
 use super::proxy::{Command, code_of};
+use super::steps::HUGE_BODY;
 use super::turn::{Turn, number, text};
 use crate::observe::history::UserId;
 use crate::observe::history::sessions::{Outcome, SessionEvent};
@@ -289,6 +290,7 @@ impl Store {
         turn: &mut Turn<'_, '_>,
         ticket: Ticket,
         result: &Result<Receipt, Failure>,
+        has_features: bool,
     ) -> Result<(), String> {
         if *result == Err(Failure::Closed) && self.items.contains_key(&ticket) {
             return Ok(());
@@ -303,14 +305,21 @@ impl Store {
             || item.is_in_doubt
             || item.attempts > 1
             || item.last_error.is_some_and(|code| code.entry().temporary);
+        let is_final = |error: &ServerError| match error.kind() {
+            Some(ErrorCode::Malformed | ErrorCode::KeyConflict) => false,
+            Some(ErrorCode::KeyFromFuture) => turn.world.drawn.clocks.is_some(),
+            Some(ErrorCode::FrameTooLarge) => item.write.params.as_str().len() > HUGE_BODY,
+            Some(ErrorCode::Unsupported) if !has_features => true,
+            code => !error.temporary && (code == item.last_error || is_forgotten),
+        };
         let outcome = match result {
             Ok(receipt) => Outcome::Stored { epoch: receipt.epoch, seq: receipt.seq },
             Err(Failure::Cancelled) if may_be_absent => Outcome::Refused,
-            Err(Failure::Refused(error)) if may_be_absent && !error.temporary => {
+            Err(Failure::Refused(error)) if may_be_absent && is_final(error) => {
                 self.refused.extend(item.body());
                 Outcome::Refused
             }
-            Err(Failure::Uncertain(error)) if may_be_stored && !error.temporary => {
+            Err(Failure::Uncertain(error)) if may_be_stored && is_final(error) => {
                 Outcome::Uncertain { code: error.code }
             }
             Err(failure) => {
