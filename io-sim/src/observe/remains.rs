@@ -3,6 +3,7 @@
 //! Invariant: it reads every version of every sector, durable or cached, and decrypts each with whichever key wrote it.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 use tigerchat_core::store::layout::PAYLOAD;
@@ -29,6 +30,18 @@ pub struct Remains {
     /// The marks that the reference model knows to be erased.
     pub erased: BTreeSet<String>,
     pub grids: Vec<SearchedGrid>,
+}
+
+impl fmt::Display for Remains {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let found = Vec::from_iter(self.grids.iter().map(|grid| grid.marks.intact.len()));
+        write!(
+            f,
+            "shard {} serves {} marked texts, and its grids have {found:?}",
+            self.shard.0,
+            self.served.len()
+        )
+    }
 }
 
 /// The grid of a member or a mirror.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use io_sim::observe::histories::History;
-use io_sim::observe::history::{Observation, Violation};
+use io_sim::observe::history::{Final, Observation, Violation};
 use io_sim::observe::record::Record;
 use tigerchat_core::types::Instant;
 
@@ -64,11 +64,22 @@ impl Shards {
                 self.each(history, |checker| checker.observe(&seen))?;
                 self.lineage.observe(history, what)
             }
-            Record::ShardEnd(shard, end) => {
-                self.each(History { shard: *shard, number }, |checker| checker.finish(end))
-            }
+            Record::ShardEnd(shard, end) => self.finish(History { shard: *shard, number }, end),
             _ => Ok(()),
         }
+    }
+
+    fn finish(&mut self, last: History, end: &Final) -> Result<(), Violation> {
+        self.each(last, |checker| checker.finish(end))?;
+
+        // An abandoned history has no final state, and only the `storage` checker has a final check that needs none.
+        let abandoned = self.checkers.keys().copied().filter(|it| it.shard == last.shard && *it != last);
+        for history in Vec::from_iter(abandoned) {
+            self.each(history, |it| {
+                if it.name() == storage::disk::NAME { it.finish(&Final::default()) } else { Ok(()) }
+            })?;
+        }
+        Ok(())
     }
 
     fn each(

@@ -218,17 +218,21 @@ pub enum ModelEvent {
     Covered(Vec<String>),
 }
 
+impl fmt::Display for ModelEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Sent { client, frame } => write!(f, "client {client} sends {frame}"),
+            Self::Received { client, frame } => write!(f, "client {client} gets {frame}"),
+            other => write!(f, "{other:?}"),
+        }
+    }
+}
+
 impl fmt::Display for ClientEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Team(event) => write!(f, "teams: {event:?}"),
-            Self::Model(ModelEvent::Sent { client, frame }) => {
-                write!(f, "model: client {client} sends {frame}")
-            }
-            Self::Model(ModelEvent::Received { client, frame }) => {
-                write!(f, "model: client {client} gets {frame}")
-            }
-            Self::Model(event) => write!(f, "model: {event:?}"),
+            Self::Model(event) => write!(f, "model: {event}"),
             Self::ShareUsed { .. } => write!(f, "shares: {self:?}"),
             Self::Webhook(event) => write!(f, "webhooks: {event:?}"),
             Self::Session(SessionEvent::Note(what)) => write!(f, "sessions: {what}"),
@@ -237,7 +241,7 @@ impl fmt::Display for ClientEvent {
             Self::Global(region, event) => write!(f, "{}: {event}", REGIONS[*region]),
             Self::Application(event) => event.fmt(f),
             Self::Notice(notice) => write!(f, "operation: {notice:?}"),
-            Self::Remains(remains) => write!(f, "the grids of shard {} are searched", remains.shard.0),
+            Self::Remains(remains) => remains.fmt(f),
             Self::Tally(tally) => write!(f, "tally: {tally:?}"),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),

@@ -73,3 +73,24 @@ impl Run {
         self.forks.all.iter().rposition(|fork| owners.contains(&fork.shard)).map(|at| at + 1)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tigerchat_core::types::ClusterId;
+
+    use super::*;
+    use crate::checkers::cluster::Suite;
+
+    #[test]
+    fn only_an_entry_past_a_later_fork_of_its_shard_may_be_lost() {
+        let tenant = TenantId(11);
+        let shard = ShardId(2);
+        let mut run = Suite::new().run;
+        run.first_shards.insert(tenant, vec![shard]);
+        run.forks.all = vec![Fork::new(shard, 10, ClusterId(8)), Fork::new(ShardId(3), 0, ClusterId(9))];
+
+        let may_be_lost =
+            |known_forks, op| run.may_be_lost(tenant, "room0", Origin { known_forks, shard, op });
+        assert_eq!([may_be_lost(0, 10), may_be_lost(0, 11), may_be_lost(1, 11)], [false, true, false]);
+    }
+}

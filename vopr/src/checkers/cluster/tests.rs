@@ -3,7 +3,9 @@
 use std::ops::ControlFlow;
 use std::sync::LazyLock;
 
+use io_sim::Simulation;
 use io_sim::cluster::record::{ClientEvent, Snapshot};
+use io_sim::observe::history::clients::ClientEvent as Event;
 use tigerchat_core::directory::{NodeId, NodeState};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::ReplicaId;
@@ -12,20 +14,24 @@ use super::*;
 
 type Records = Vec<(Instant, Record)>;
 
-/// The first run in which a replica moves, up to its ordinary end.
+/// The first run without operations that has an outage and moves a replica, up to its snapshot.
 static RUN: LazyLock<Records> = LazyLock::new(|| {
     let run = |seed| {
         let mut records = Records::new();
-        io_sim::cluster::run(seed, &mut |at, record| {
+        let mut recorder = |at, event: &Event| {
+            let Event::Cluster(_, record) = event else { return ControlFlow::Continue(()) };
             records.push((at, record.clone()));
             if let Record::End(_) = record { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        });
-        records.truncate(first(&records, |record| matches!(record, Record::End(_))) + 1);
+        };
+        let simulation = Simulation::named("cluster,with=residents", seed).unwrap();
+        simulation.run(&mut |_| ControlFlow::Continue(()), Some(&mut recorder), None);
         records
     };
-    let moves =
-        |records: &Records| records.iter().any(|(_, record)| matches!(record, Record::Deleted { .. }));
-    (0..20).map(run).find(moves).expect("most runs move a replica")
+    let fits = |records: &Records| {
+        records.iter().any(|(_, record)| matches!(record, Record::Deleted { .. }))
+            && records.iter().any(|(_, record)| matches!(record, Record::Phase(Phase::Outage(_))))
+    };
+    (0..40).map(run).find(fits).expect("many runs have both")
 });
 
 fn verdict(records: &Records) -> Result<(), Violation> {

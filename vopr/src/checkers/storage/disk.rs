@@ -15,7 +15,7 @@ use tigerchat_core::types::ReplicaId;
 
 use crate::checkers::{Checker, violated};
 
-const NAME: &str = "storage";
+pub(crate) const NAME: &str = "storage";
 
 #[derive(Debug, Default)]
 pub struct Storage {
