@@ -63,6 +63,7 @@ impl World<'_> {
     /// Orders the recovery of the directory's own group, which continues `log`.
     pub(crate) fn order_directory(&mut self, recovery: &Recovery, log: DirectoryLog) {
         let host = Place::from(recovery.nodes[0].0);
+        self.cluster.operations.recovered_directory = Some(log.directory().clone());
         let answer = self.agent_mut(host).expect("it has answered").recover_directory(recovery, log);
         self.record(Record::Note(format!("the operator orders {recovery:?}: {answer:?}")));
         self.plan_turn(host, self.now);
@@ -135,7 +136,7 @@ impl World<'_> {
 
         let directory = &self.cluster.seen.directory;
         let is_established = directory.forks_of(shard.id).is_empty()
-            || shard.replicas.iter().all(|it| directory.is_established(shard.id, it.id));
+            || shard.replicas.last().is_some_and(|it| directory.is_established(shard.id, it.id));
         is_established
             && !shard.is_moving()
             && files.iter().all(has_data)

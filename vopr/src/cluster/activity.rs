@@ -51,42 +51,42 @@ pub(crate) enum Count {
     AtStages,
 }
 
-/// In the order of [`Count`]: its name, and its minimum in 100 runs, which is about a third of the usual number.
+/// In the order of [`Count`]: its name, and its minimum in 1,000 runs, which is at most a third of the usual number.
 const ROWS: [(&str, u64); 34] = [
     ("runs", 0),
-    ("acknowledged messages", 7_500),
-    ("messages acknowledged during an outage", 400),
-    ("delivered entries", 9_000),
-    ("partial lists of rooms", 4),
-    ("faults", 2_000),
-    ("crashes", 700),
-    ("dead nodes", 5),
-    ("lost disks", 8),
-    ("view changes", 750),
-    ("migrations", 13),
-    ("replica moves", 110),
-    ("leader transfers", 80),
-    ("removed nodes", 13),
-    ("rooms refused by the wrong shard", 200),
-    ("starts without volumes", 1),
-    ("lost quorums", 5),
-    ("subscriptions that lost entries", 2),
-    ("faults at a proposal", 28),
-    ("superseded changes", 1),
-    ("runs with clock messages", 30),
-    ("runs with heartbeat messages", 30),
-    ("runs with log messages", 30),
-    ("runs with transfer messages", 20),
-    ("runs with support messages", 30),
-    ("runs with refetch messages", 3),
-    ("splits", 12),
-    ("compactions of the directory", 5),
-    ("retries refused by the wrong shard", 100),
-    ("rejoins that repeat every restriction", 1),
-    ("orders to restart a shard empty", 1),
-    ("lost regions", 1),
-    ("handovers", 3),
-    ("faults at a stage", 25),
+    ("acknowledged messages", 75_000),
+    ("messages acknowledged during an outage", 4_000),
+    ("delivered entries", 90_000),
+    ("partial lists of rooms", 40),
+    ("faults", 20_000),
+    ("crashes", 7_000),
+    ("dead nodes", 35),
+    ("lost disks", 60),
+    ("view changes", 7_500),
+    ("migrations", 130),
+    ("replica moves", 1_100),
+    ("leader transfers", 800),
+    ("removed nodes", 130),
+    ("rooms refused by the wrong shard", 2_000),
+    ("starts without volumes", 15),
+    ("lost quorums", 40),
+    ("subscriptions that lost entries", 20),
+    ("faults at a proposal", 280),
+    ("superseded changes", 10),
+    ("runs with clock messages", 300),
+    ("runs with heartbeat messages", 300),
+    ("runs with log messages", 300),
+    ("runs with transfer messages", 200),
+    ("runs with support messages", 300),
+    ("runs with refetch messages", 30),
+    ("splits", 120),
+    ("compactions of the directory", 50),
+    ("retries refused by the wrong shard", 1_000),
+    ("rejoins that repeat every restriction", 7),
+    ("orders to restart a shard empty", 5),
+    ("lost regions", 9),
+    ("handovers", 30),
+    ("faults at a stage", 250),
 ];
 
 /// Whether a rejoin had each kind of restriction to repeat, and a newer message to spare.
@@ -200,7 +200,7 @@ impl Clusters {
     pub(crate) fn below(&self) -> impl Iterator<Item = String> {
         let runs = self.runs();
         let rows =
-            ROWS.into_iter().zip(self.0).map(move |((name, least), sum)| (name, sum, least * runs / 100));
+            ROWS.into_iter().zip(self.0).map(move |((name, least), sum)| (name, sum, least * runs / 1_000));
         rows.filter(move |(_, sum, least)| runs >= JUDGED_FROM && sum < least).map(
             move |(name, sum, least)| {
                 format!("{runs} cluster runs had {sum} {name}, expected at least {least}")

@@ -164,8 +164,9 @@ impl World<'_> {
             self.tally(Tally::Excused("starved-step"));
             self.end_directory_faults();
             self.network.set_calm(true);
-            (0..self.hosts()).for_each(|host| self.wake_machine(host));
         }
+        // Crash points still strike.
+        (0..self.hosts()).for_each(|host| self.wake_machine(host));
 
         let lull = self.cluster.faults.lull.get_or_insert_default();
         lull.until = lull.until.max(self.now.after(time));
