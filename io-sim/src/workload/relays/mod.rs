@@ -109,7 +109,7 @@ pub(crate) fn fit(drawn: Drawn, seed: u64) -> Drawn {
     let rules = [(0, 0), (0, 0), (0, 0), (0, 0), (0, 0), (10, 0), (30, 0), (0, 1)];
     let (room_messages, room_age_s) = *random.pick(&rules);
     let wal_slots = *random.pick(&[32, 64, 64]);
-    let faulty_for = drawn.faulty_for + Duration::from_millis(1_500);
+    let faulty_for = schedule::STARTUP + drawn.faulty_for + Duration::from_millis(1_500);
 
     let small = applications::fit(drawn);
     Drawn { shape: Shape { wal_slots, room_messages, room_age_s, ..small.shape }, faulty_for, ..small }

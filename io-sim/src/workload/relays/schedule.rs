@@ -16,6 +16,9 @@ const BURSTS: usize = 20;
 /// Each stage of an operation adds a burst within each of these times, up to a limit for the run.
 const ADDED_WITHIN_MS: [u64; 3] = [300, 1_000, 2_500];
 const ADDED_MAX: usize = 30;
+/// The part of the fault phase in which the regions usually reach their release, and the least time for the steps.
+pub(super) const STARTUP: Duration = Duration::from_secs(1);
+const SPAN_MIN: Duration = Duration::from_secs(2);
 /// The time by which an operation is expected to prolong the faults.
 const OPERATION: Duration = Duration::from_secs(3);
 /// The longest pause between the steps that are left when the run's cluster heals.
@@ -75,7 +78,9 @@ fn rival_rooms(deleted_at: Duration) -> [(Duration, Step); 5] {
 
 impl Schedule {
     pub(super) fn sample(drawn: &Drawn, mix: &Mix, random: &mut Random) -> Self {
-        let span = drawn.faulty_for + OPERATION * mix.operations.len() as u32;
+        let fault_time = drawn.faulty_for + OPERATION * mix.operations.len() as u32;
+        let span = fault_time.saturating_sub(STARTUP).max(SPAN_MIN);
+
         let mut kinds = vec![Step::Calls; BURSTS];
         kinds.extend(vec![Step::Partition; random.index(8)]);
         kinds.extend(vec![Step::RelayCrash; random.index(8)]);
