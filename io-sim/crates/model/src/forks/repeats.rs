@@ -162,7 +162,11 @@ fn check_room(kept: &Room, lost: &Room, now: &Room, time: u64) -> Verdict {
         let standing = now.standing(user);
         let is_set_since = |field| decisions(now, kept.head(), user, field).any(is_by_another_client);
 
+        // A backend may lift its own restriction.
+        let was_in_force = before.role == wanted.role
+            || decisions(now, kept.head(), user, "role").any(|it| it.body["role"] == wanted.role.name());
         let has_role = match wanted.role {
+            _ if was_in_force => true,
             Role::Banned => standing.role == Role::Banned,
             // The file's log may no longer have the command of an erased entry.
             _ if !is_named => true,
