@@ -294,6 +294,17 @@ mod tests {
     }
 
     #[test]
+    fn an_entry_just_after_a_recovery_of_the_directory_and_its_shard_is_new() {
+        const SECONDS: u64 = 1_700_000_000;
+        let (mut directory, _) = cluster(&["", "", ""], 2);
+        recover(&mut directory, DIRECTORY, SECONDS);
+        recover(&mut directory, ShardId(2), SECONDS);
+
+        let (_, fork) = directory.fork_points(ShardId(2))[0];
+        assert!(!fork.has_kept(fork.op + 1, SECONDS * 1_000_000_000 + 1));
+    }
+
+    #[test]
     fn each_recovery_of_the_directory_skips_shard_numbers_and_tenant_ids() {
         let (mut directory, _) = cluster(&["", "", ""], 2);
         let skipped = [ShardId(2), DIRECTORY, DIRECTORY].map(|shard| {

@@ -175,8 +175,13 @@ impl Recovery {
         }
 
         let (promotions, time) = (directory.position().0 / PROMOTED, directory.position().0 % PROMOTED);
-        let rank = if shard == DIRECTORY { promotions * PROMOTED } else { 0 };
-        Ok(Self { plan, nodes, generation: rank + unix_seconds.max(time + 1) })
+        let generation = if shard == DIRECTORY {
+            promotions * PROMOTED + unix_seconds.max(time + 1)
+        } else {
+            // It tells kept entries from new ones, so it must not be in the future.
+            unix_seconds.max(time)
+        };
+        Ok(Self { plan, nodes, generation })
     }
 
     pub(super) fn into_change(mut self) -> Change {
