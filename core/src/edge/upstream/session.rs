@@ -475,8 +475,10 @@ impl Session {
         let (number, session) = (header.request_number(), header.session());
         if number == 0 {
             if self.lost == Self::UNKNOWN {
-                // This may be a session from before the fork. The next registration ends it.
-                (self.lost, self.registered_at) = (session, None);
+                // This may be a session from before the fork. The next registration ends it. A primary that replays
+                // its log also answers the later registrations in it, which are just as old.
+                self.lost = session.max(header.commit.get());
+                self.registered_at = None;
             }
             // Never adopt an old session again: its request numbers would collide with the restarted numbering.
             if self.session != 0 || self.registered_at.is_none() || session <= self.lost {
@@ -664,6 +666,23 @@ mod tests {
     use crate::edge::config::EdgeLimits;
     use crate::types::{ConnectionId, TenantId};
     use crate::wire::chat::Command as ChatCommand;
+
+    #[test]
+    fn no_session_that_a_forked_shard_replays_is_adopted() {
+        let env = Env::for_tests(EdgeLimits::for_shard(4096, 2));
+        let mut session = Session::new(&env, env.config.shard, &env.config.replicas);
+        session.resume_after(Session::UNKNOWN);
+
+        let adopted = [(5, 10), (7, 10), (12, 12)].map(|(op, commit): (u64, u64)| {
+            session.on_deadline(env.now.mono, &env.pool, &mut EdgeEffects::new());
+            let mut registered = session.frame(Command::Reply);
+            registered.header.set_session(op);
+            registered.header.commit = commit.into();
+            session.on_reply(&registered, env.now.mono);
+            session.number()
+        });
+        assert_eq!(adopted, [0, 0, 12]);
+    }
 
     /// With more edges than sessions and a slow shard, edges evict each other before any request is answered.
     #[test]
