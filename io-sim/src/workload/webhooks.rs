@@ -364,7 +364,7 @@ impl World<'_> {
         let mut owed = None;
         self.poll_webhooks(&mut |world| {
             let is_ordering = world.order_webhook(State::Skipped);
-            let owed_by = |shard| world.owed_entries(world.primary_of(shard)?, |_| true);
+            let owed_by = |shard| world.deliverable_entries(shard);
             owed =
                 world.shards().into_iter().map(owed_by).collect::<Option<Vec<_>>>().map(|all| all.concat());
             let accepted = &world.webhooks().accepted;
@@ -372,6 +372,7 @@ impl World<'_> {
                 && owed.as_ref().is_some_and(|all| all.iter().all(|(entry, _)| accepted.contains(entry)))
         });
         self.observe_client(ClientEvent::Webhook(WebhookEvent::Owed(owed.unwrap_or_default())));
+        self.tally_withheld_events();
         self.configure_webhooks(false);
     }
 

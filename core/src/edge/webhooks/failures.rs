@@ -124,7 +124,7 @@ impl Backlog {
         stored.is_none_or(is_news).then_some(ledger)
     }
 
-    /// Gives a cursor of its own to each room that fails or still catches up, the oldest first while there is space.
+    /// Gives a cursor of its own to each room that fails, is withheld or still catches up, the oldest first while there is space.
     fn ledger(&mut self, mut space: usize) -> Ledger {
         let known = self.deletions.known_before(self.unseen());
         (self.oldest, self.failing) = (self.scan.map(|scan| scan.since), 0);
@@ -133,7 +133,7 @@ impl Backlog {
             let Some(oldest) = room.oldest() else { continue };
             self.oldest = Some(self.oldest.map_or(oldest, |it| it.min(oldest)));
             self.failing += u32::from(room.failure.is_some());
-            if room.failure.is_some() || oldest < self.cursor {
+            if room.failure.is_some() || room.is_withheld || oldest < self.cursor {
                 held.push(Reverse((oldest.min(known), name)));
             } else {
                 cursor = cursor.min(oldest);
@@ -154,5 +154,21 @@ impl Backlog {
         // They come last, so that a new sender finds a room's cursor first.
         rows.extend_from_slice(&self.skipped);
         Ledger { cursor, order: self.order, unlisted, rows }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_withheld_room_gets_a_cursor_of_its_own() {
+        let mut backlog = Backlog::default();
+        backlog.found("global", 5, 1);
+        assert!(backlog.ledger(1_024).rows.is_empty());
+
+        backlog.room("global").is_withheld = true;
+        let rows = backlog.ledger(1_024).rows;
+        assert!(matches!(&rows[..], [row] if &*row.room == "global" && row.state == State::Behind));
     }
 }

@@ -40,6 +40,8 @@ pub(super) struct Room {
     pub(super) turn: Turn,
     /// Its last attempt has failed, so it shares the places for retries.
     pub(super) is_retrying: bool,
+    /// Its last page was refused until the peers of its global room have been heard, which can take any time.
+    pub(super) is_withheld: bool,
     /// Something that may free it has happened during its attempt.
     pub(super) is_woken: bool,
     pub(super) failure: Option<Failure>,

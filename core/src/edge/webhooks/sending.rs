@@ -118,6 +118,10 @@ impl Sender<'_> {
                 (.., Ok(PeopleQuery::Recipients { room, notices, .. })) => (room, Some(Notice::all(notices))),
                 _ => unreachable!("this edge encoded it"),
             };
+        if let Some(page) = answer.as_ref().filter(|_| notices.is_none()) {
+            backlog.room(name).is_withheld = page.head.error == Some(ErrorCode::PeersAwaited);
+        }
+
         // A deleted room has neither entries nor members. The entries of a moved one are sent from its new shard.
         let answer = answer.filter(|it| {
             matches!(

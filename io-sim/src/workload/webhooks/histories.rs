@@ -8,6 +8,7 @@ use tigerchat_core::types::{ClusterId, ShardId, TenantId};
 use super::Webhooks;
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::webhooks::{EntryId, WebhookEvent};
+use crate::observe::tally::Tally;
 use crate::workload::notices::Notice;
 use crate::workload::tenants;
 use crate::world::World;
@@ -66,6 +67,33 @@ impl World<'_> {
         let starts = &self.users.webhooks.as_ref()?.starts;
         let sources = self.cluster.seen.directory.ancestry(shard).into_iter().map(|split| split.from);
         [shard].into_iter().chain(sources).find_map(|it| starts.get(&(it, tenant)).copied())
+    }
+
+    /// The entries that a shard owes, without the undelivered ones of withheld rooms, which are sent later.
+    pub(super) fn deliverable_entries(&self, shard: ShardId) -> Option<Vec<(EntryId, u64)>> {
+        let primary = self.primary_of(shard)?;
+        let accepted = &self.users.webhooks.as_ref()?.accepted;
+        let mut owed = self.owed_entries(primary, |_| true)?;
+        owed.retain(|(id, _)| accepted.contains(id) || !self.awaits_peers(primary, id));
+        Some(owed)
+    }
+
+    pub(super) fn awaits_peers(&self, place: Place, entry: &EntryId) -> bool {
+        let (tenant, room) = tenants::split(&entry.0);
+        self.users.webhooks.as_ref().is_some_and(|it| it.may_fork) && self.is_withheld(place, tenant, room)
+    }
+
+    /// Counts the shards that end with events of withheld rooms.
+    pub(super) fn tally_withheld_events(&mut self) {
+        if !self.webhooks().may_fork {
+            return;
+        }
+        for shard in self.shards() {
+            let owed = self.primary_of(shard).and_then(|primary| self.owed_entries(primary, |_| true));
+            if owed != self.deliverable_entries(shard) {
+                self.tally(Tally::Excused("withheld-webhook"));
+            }
+        }
     }
 
     /// Drops the ledgers of the shards that a tenant has left.

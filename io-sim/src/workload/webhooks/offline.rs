@@ -5,12 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::pool::Full;
 use tigerchat_core::types::TenantId;
-use tigerchat_core::wire::chat::AnswerHead;
+use tigerchat_core::wire::chat::{AnswerHead, Query};
 use tigerchat_core::wire::codec::{Malformed, Put as _, Reader};
 use tigerchat_core::wire::frame::FrameHeader;
+use tigerchat_core::wire::page::{PageQuery, Span};
 use tigerchat_core::wire::rooms::{Asker, MemberItem, Role, RoomInfo, RoomQuery};
 
 use crate::world::World;
@@ -150,13 +152,13 @@ impl World<'_> {
         }
     }
 
-    /// The epoch and the items of a replica's answer.
+    /// The head and the items of a replica's answer.
     fn ask_as(
         &self,
         place: Place,
         user: &str,
         encode: &dyn Fn(&mut Vec<u8>) -> Result<(), Full>,
-    ) -> Option<(u64, Vec<u8>)> {
+    ) -> Option<(AnswerHead, Vec<u8>)> {
         let (chat, mut query, mut answer) = (self.replica(place)?.machine(), Vec::new(), Vec::new());
         Asker { user, ..Asker::TRUSTED }
             .encode(&mut query)
@@ -164,13 +166,20 @@ impl World<'_> {
             .expect("a Vec is never full");
         chat.query(&query, &mut self.blocks_of(self.shard_at(place)), &mut answer).ok()?;
         let mut items = Reader::new(&answer);
-        Some((AnswerHead::decode(&mut items).expect("an answer has a head").epoch, items.rest().into()))
+        Some((AnswerHead::decode(&mut items).expect("an answer has a head"), items.rest().into()))
+    }
+
+    /// Whether a global room gives no page until its peers have been heard. The model judges whether it may.
+    pub(super) fn is_withheld(&self, place: Place, tenant: TenantId, room: &str) -> bool {
+        let page = Query::Page(PageQuery { tenant, room, thread: 0, span: Span::Newest, limit: 1 });
+        let answer = self.ask_as(place, "", &|out| page.encode(out));
+        answer.is_some_and(|(head, _)| head.error == Some(ErrorCode::PeersAwaited))
     }
 
     fn audience_at(&self, place: Place, op: u64, tenant: TenantId, room: &str) -> Option<Audience> {
         self.view_of(place).filter(|view| view.commit == op && !view.state_lost)?;
         let members = RoomQuery::Members { tenant, room, after: "", limit: 1_000 };
-        let (epoch, items) = self.ask_as(place, "", &|out| members.encode(out))?;
+        let (head, items) = self.ask_as(place, "", &|out| members.encode(out))?;
         let (mut items, present) =
             (Reader::new(&items), self.replica(place)?.machine().present(tenant, room));
         let listener = |MemberItem { user, role, read, .. }: MemberItem<'_>| {
@@ -188,7 +197,7 @@ impl World<'_> {
             })
         };
         let listeners = std::iter::from_fn(|| MemberItem::decode(&mut items).ok()).map(listener);
-        Some(Audience(epoch, listeners.collect::<Option<_>>()?))
+        Some(Audience(head.epoch, listeners.collect::<Option<_>>()?))
     }
 }
 

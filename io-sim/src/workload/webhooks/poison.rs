@@ -47,10 +47,11 @@ impl World<'_> {
                 ledger.rows.iter().any(|row| row.state.is_skipped() && row_id(webhooks, tenant, row) == *id)
             };
             let waits = |room: &str| webhooks.poisoned.iter().any(|id| id.0 == room && !is_skipped(id));
-            let owed = self.owed_entries(self.primary_of(shard)?, |it| it == tenant)?.into_iter();
+            let primary = self.primary_of(shard)?;
+            let owed = self.owed_entries(primary, |it| it == tenant)?.into_iter();
             let late =
                 owed.filter(|(id, time)| !waits(&id.0) && ledger.cursor_of(tenants::split(&id.0).1) <= *time);
-            held.extend(late.map(|(id, _)| id));
+            held.extend(late.map(|(id, _)| id).filter(|id| !self.awaits_peers(primary, id)));
         }
         Some(held)
     }
