@@ -93,11 +93,15 @@ impl Absences {
 
         let state = store.room_state();
         let seq = number(&state["seq"]);
-        let is_registered = store.json("registration")["cluster"] == cluster;
         let is_in_group = state["group_cluster"] == Value::from(cluster.as_bytes());
-        if is_registered && is_in_group && seq >= self.head {
+        if self.is_registered(store) && is_in_group && seq >= self.head {
             self.end(seq, |cause| matches!(cause, Cause::Retention | Cause::Fork));
         }
+    }
+
+    /// Whether the device has registered since the last fork.
+    pub(crate) fn is_registered(&self, store: &Store) -> bool {
+        self.cluster.as_deref().is_some_and(|cluster| store.json("registration")["cluster"] == cluster)
     }
 
     fn end(&mut self, seq: u64, is_over: impl Fn(Cause) -> bool) {

@@ -20,6 +20,7 @@ const ACTIONS: u32 = 120;
 const ACTION_MS: u64 = 80;
 /// Devices are told a faster time, so that their pauses fit into a run.
 const SPEED: u64 = 8;
+const LINKING_DELAY_MS: u64 = 300;
 const CALM_PHASE_MS: u64 = 40_000;
 
 /// The cryptography under test.
@@ -136,6 +137,7 @@ impl<S: Suite> Scenario<S> {
             self.on_written(&written);
         }
         for at in 0..self.hosts.len() {
+            self.delay_linking(network, at);
             let (host, clock) = (&mut self.hosts[at], now * SPEED + self.leap);
             if let Some(output) = (!host.has_stopped)
                 .then(|| host.step(network, (now, clock), || self.suite.crypto()))
@@ -156,6 +158,22 @@ impl<S: Suite> Scenario<S> {
             self.act(network);
         }
         Ok(false)
+    }
+
+    /// A device that waits to be linked makes a new identity if a fork has lost the registrations of all others. So it stays
+    /// offline until its user's first device has registered again.
+    fn delay_linking(&mut self, network: &mut dyn Network, at: usize) {
+        let host = &self.hosts[at];
+        let is_offline = (self.now + 1..u64::MAX).contains(&host.link.deadline(0));
+        if self.ledger.forks == 0 || host.is_ready || !host.options.link || is_offline {
+            return;
+        }
+
+        let first = &self.hosts[self.first_device(at)];
+        if !first.absences.is_registered(&first.store) {
+            self.hosts[at].link.close(network, self.now + LINKING_DELAY_MS);
+            self.ledger.exceptions.get_mut().push("device-links-later-after-fork");
+        }
     }
 
     /// Begins the next phase once all is done.
@@ -357,10 +375,11 @@ impl<S: Suite> Scenario<S> {
     }
 }
 
-/// Whether a command may have failed because a fork has taken its room or its parent away.
+/// Whether a command may have failed because a fork has taken its room, its parent or its device away.
 fn names_what_is_lost(command: &Command, error: &Failure) -> bool {
     match &*error.name {
         "room_unknown" | "room_deleted" => true,
+        "device_unknown" => matches!(command, Command::Revoke(_)),
         // Another entry may have the parent's position now.
         "position_ahead" | "forbidden" | "not_erasable" => {
             matches!(command, Command::Send(draft) if draft.parent > 0)
