@@ -58,6 +58,8 @@ impl Isolation {
                     .extend(shard.map(|shard| (body.clone(), Waiting { since: run.now, shard, down })));
             }
             (ClientEvent::Acknowledged { body, .. }, _) => drop(self.waiting.remove(body)),
+            // The shard has answered. `cluster-delivery` judges whether a fork has lost the room.
+            (ClientEvent::Missing { what, .. }, _) => self.waiting.retain(|body, _| !what.starts_with(body)),
             (ClientEvent::Received { room, entry, .. }, _) => check_entry(user.tenant, room, entry)?,
             (ClientEvent::Listed { rooms, .. }, _) => {
                 if let Some(foreign) = rooms.iter().find(|listed| !is_of(user.tenant, &listed.title)) {
