@@ -6,7 +6,7 @@ use crate::run::run_seed;
 use crate::swarm::SeedResult;
 use crate::totals::{self, Counted};
 
-/// In the `swarm` plan, one seed in this many also has such a run.
+/// [`add_to`] adds a run to one seed in this many.
 const SHARE: u64 = 20;
 pub(crate) const PREFIX: &str = "encrypted-";
 
@@ -35,7 +35,8 @@ impl Counted for Encrypted {
 
 pub(crate) type Totals = totals::Totals<Encrypted>;
 
-/// Adds the run with an encrypted room that the seed has in the `swarm` plan, if any.
+/// For released programs: adds such a run to some seeds, as their second one.
+#[doc(hidden)]
 #[must_use]
 pub fn add_to(mut ordinary: SeedResult, twice: bool) -> SeedResult {
     if ordinary.seed % SHARE == 11 {

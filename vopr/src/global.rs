@@ -10,7 +10,7 @@ use crate::run::run_seed;
 use crate::swarm::SeedResult;
 use crate::totals::{self, Counted};
 
-/// In the `swarm` plan, one seed in this many also has such a run. It is never one that has a cluster run.
+/// [`add_to`] adds a run to one seed in this many.
 const SHARE: u64 = 20;
 /// The name of every check that fails in such a run begins with this.
 pub(crate) const PREFIX: &str = "global-";
@@ -48,7 +48,8 @@ const ROWS: &[(&str, u64)] = &[
     ("compared mentions", 440),
 ];
 
-/// Adds the run with global rooms that the seed has in the `swarm` plan, if any.
+/// For released programs: adds such a run to some seeds, as their second one.
+#[doc(hidden)]
 #[must_use]
 pub fn add_to(mut ordinary: SeedResult, twice: bool) -> SeedResult {
     if ordinary.seed % SHARE == 1 {

@@ -6,7 +6,7 @@ use crate::run::run_seed;
 use crate::swarm::SeedResult;
 use crate::totals::{self, Counted};
 
-/// In the `swarm` plan, one seed in this many also has such a run.
+/// [`add_to`] adds a run to one seed in this many.
 const SHARE: u64 = 20;
 pub(crate) const PREFIX: &str = "matrix-";
 
@@ -40,7 +40,8 @@ impl Counted for Matrix {
 
 pub(crate) type Totals = totals::Totals<Matrix>;
 
-/// Adds the run with the bridge that the seed has in the `swarm` plan, if any.
+/// For released programs: adds such a run to some seeds, as their second one.
+#[doc(hidden)]
 #[must_use]
 pub fn add_to(mut ordinary: SeedResult, twice: bool) -> SeedResult {
     if ordinary.seed % SHARE == 17 {

@@ -1,4 +1,4 @@
-//! The runs with a directory that a swarm has, alone or in addition to a seed's ordinary run.
+//! The runs with a directory that a swarm has.
 
 pub(crate) mod activity;
 
@@ -9,12 +9,13 @@ use crate::swarm::SeedResult;
 
 /// The name of the plan that has only cluster runs.
 pub const PLAN: &str = io_sim::faults::simulation::CLUSTER_PLAN;
-/// In the `swarm` plan, one seed in this many also has a cluster run.
+/// [`add_to`] adds a run to one seed in this many.
 const SHARE: u64 = 5;
 /// The name of every check that fails in a cluster run begins with this.
 const PREFIX: &str = "cluster-";
 
-/// Adds the cluster run that the seed has in the `swarm` plan, if any. The ordinary run's digest, statistics and failure stay.
+/// For released programs: adds such a run to some seeds, as their second one.
+#[doc(hidden)]
 #[must_use]
 pub fn add_to(mut ordinary: SeedResult, twice: bool) -> SeedResult {
     if ordinary.seed.is_multiple_of(SHARE) {
