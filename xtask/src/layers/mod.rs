@@ -24,6 +24,7 @@ const LAYERS: Order = &[
     &["shard"],
     &["clock", "replay"],
     &["wire"],
+    &["checksum"],
     &["types", "errors", "pool", "sha256", "prefetch", "metrics"],
     &["order"],
 ];
