@@ -72,8 +72,6 @@ const EXCEPTIONS: &[ErrorCode] = &[
     ErrorCode::TooManyDevices,
     ErrorCode::MessageLimit,
     ErrorCode::CursorExpired,
-    // The model waits for the upgrade.
-    ErrorCode::UpgradePending,
     // This needs a directory that changes during a call.
     ErrorCode::TenantUnplaced,
     // These need an outage or a clock error that no size of swarm is known to guarantee.

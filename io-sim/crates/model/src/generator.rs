@@ -51,7 +51,9 @@ pub(crate) fn is_marked(text: &str) -> bool {
 /// refusals depend on finer rules, so they are not made rarer.
 fn is_futile(context: Context<'_>, call: &Call) -> bool {
     if request::refusals(call, context.setup).is_certain() {
-        return call.mistake.is_none();
+        let has_range = call.gives("since_time") && call.gives("until_time");
+        let is_rare = has_range || matches!(call.method, "import" | "upload" | "download");
+        return call.mistake.is_none() && !is_rare;
     }
 
     let creates = matches!(call.method, "room_create" | "room_open");
@@ -364,7 +366,7 @@ impl Generator {
             ("publish", 0) => return call.members.as_object_mut()?.remove("body").map(|_| "body_missing"),
             ("publish", 1) => ("body", (0..40).fold(json!(1), |inner, _| json!([inner])), "body_unfit"),
             ("publish", 2) => ("body", "x".repeat(context.body_max).into(), "body_too_large"),
-            ("edit", 0) if context.frame_max <= SMALL_FRAME => {
+            ("edit", 0..3) if context.frame_max <= SMALL_FRAME => {
                 ("body", "x".repeat(context.frame_max).into(), "frame_too_large")
             }
             ("refresh", _) if context.setup.focuses => {
@@ -411,7 +413,9 @@ impl Generator {
             // To a user, it is like a direct room of others.
             0 if !context.login.is_admin() => REPORTS.into(),
             0..2 => UNKNOWN_DIRECT.into(),
-            2..16 if direct.is_some() => direct.cloned().unwrap_or_default(),
+            chance if direct.is_some() && chance < 2 + self.focus.direct_percent() => {
+                direct.cloned().unwrap_or_default()
+            }
             _ => {
                 let name = self.pick(self.focus.rooms());
                 self.name(name)
@@ -422,6 +426,7 @@ impl Generator {
     fn method(&mut self, context: Context<'_>, room: &str) -> Method {
         let (state, is_subscribed) = (context.state(), context.subscriptions().iter().any(|it| *it == room));
         let is_missing = !state.rooms.contains_key(room) && !room.starts_with('@');
+        let is_global = state.rooms.get(room).is_some_and(|it| it.regions.is_some());
         let has_unused =
             |room: &Rc<Room>| room.uploads.values().any(|it| it.seq == 0 && it.owner == context.login.user());
         let rows = context.setup.methods.iter().map(|row| {
@@ -439,6 +444,7 @@ impl Generator {
                 "user_export" if context.login.is_admin() && context.auditor.export.is_some() => 600,
                 "user_export" if context.login.is_admin() => 100,
                 "user_export" | "user_delete" | "user_deletion" => 2,
+                "export" if context.login.is_admin() && is_global => 300,
                 name if RELAY_METHODS.contains(&name) => {
                     if context.login.is_admin() {
                         30
@@ -456,16 +462,11 @@ impl Generator {
                 "publish" if state.rooms.get(room).is_some_and(has_unused) => 40,
                 "room_update" if state.rooms.get(room).is_some_and(|room| context.may_expire(room)) => 400,
                 // Few rooms are global, and only a server token detaches their peers.
-                "room_update"
-                    if context.login.is_admin()
-                        && state.rooms.get(room).is_some_and(|it| it.regions.is_some()) =>
-                {
-                    400
-                }
+                "room_update" if context.login.is_admin() && is_global => 400,
                 "handshake" if state.rooms.get(room).is_some_and(|it| it.is_encrypted) => 70,
                 "subscribe" if is_subscribed => 1,
                 "signal" if !is_subscribed => 1,
-                _ => 10,
+                name => state.rooms.get(room).and_then(|it| focus::retention_factor(it, name)).unwrap_or(10),
             };
             (*row, self.focus.weight(context.setup, row.0, weight(row.0)) * factor)
         });

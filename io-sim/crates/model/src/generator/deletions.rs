@@ -29,7 +29,8 @@ impl Generator {
             let (method, mut members) = match (self.below(10), text) {
                 (0, _) if is_mutable && state.rooms.len() > 1 => ("room_delete", json!({})),
                 (1..5, Some(entry)) if is_mutable => ("erase", json!({"seq": entry.seq})),
-                _ if room.is_encrypted => continue,
+                // Whether a member's message moves their marker would depend on the deletion's progress.
+                _ if room.is_encrypted || room.standing(&self.name("backend")).role.is_member() => continue,
                 _ => ("publish", json!({"body": {"text": self.text()}})),
             };
 

@@ -3,10 +3,10 @@
 
 use serde_json::{Value, json};
 
-use super::{Generator, ROOMS};
+use super::{Generator, ROOMS, USERS};
 use crate::Setup;
 use crate::call::Call;
-use crate::state::Room;
+use crate::state::{MEMBER, Room};
 
 /// The percentage of seeds that have a focus.
 const FOCUSED: u64 = 75;
@@ -63,7 +63,7 @@ impl Topic {
             Self::ChangeStream => &["changes", "erase", "room_update", "room_delete"],
             Self::Pushes => &["unsubscribe", "signal", "read", "member_remove"],
             Self::Tokens => &["revoke", "refresh"],
-            Self::Encryption => &["handshake", "device_set", "devices", "key_package_claim"],
+            Self::Encryption => &["handshake", "device_set", "devices", "key_package_claim", "edit"],
         }
     }
 }
@@ -80,6 +80,11 @@ pub(super) struct Focus {
 impl Focus {
     pub(super) fn rooms(&self) -> &'static [&'static str] {
         &ROOMS[..ROOMS.len() - self.unused_rooms]
+    }
+
+    /// The percentage of calls that go to a direct room.
+    pub(super) fn direct_percent(&self) -> u64 {
+        if self.topics.contains(&Topic::Blocks) { 50 } else { 14 }
     }
 
     /// A method's weight, from the one that it has without a focus.
@@ -99,6 +104,23 @@ impl Focus {
             _ if is_configured || BASICS.contains(&method) => usual * PREFERENCE * 2 / 3,
             _ => usual,
         }
+    }
+}
+
+/// The factor of a method's weight in a room that keeps entries until all members have read them.
+pub(super) fn retention_factor(room: &Room, method: &str) -> Option<u64> {
+    if !room.settings.retain_until_read {
+        return None;
+    }
+
+    let has_changed = room.entries.last().is_some_and(|entry| entry.kind == MEMBER);
+    let laggards = || room.members().filter(|(_, it)| !it.has_read || it.marker <= room.removed.0).count();
+    match method {
+        // The next marker would make up for a removal that the change has missed.
+        "read" if has_changed => Some(2),
+        "room_info" if has_changed => Some(50),
+        "member_remove" if laggards() == 1 && room.members().count() > 1 => Some(60),
+        _ => None,
     }
 }
 
@@ -131,6 +153,10 @@ impl Generator {
             // The member who has read least decides what the room keeps.
             ("member_remove", "user") if room.settings.retain_until_read => {
                 room.members().min_by_key(|(_, it)| (it.has_read, it.marker)).map(|(user, _)| json!(user))
+            }
+            // Most direct rooms have this user.
+            ("block", "user") => {
+                Some(self.name(USERS[usize::from(call.user() == self.name(USERS[0]))]).into())
             }
             ("room_create", "kind") if encrypts => Some("private".into()),
             ("room_create", "encrypted") if encrypts => Some(true.into()),
