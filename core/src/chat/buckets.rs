@@ -77,6 +77,16 @@ impl Chat {
         ranges.last().map(|last| ranges[0].0..=last.1)
     }
 
+    /// The tenants that have buckets here, whether or not a room is in one of them.
+    pub(super) fn tenants_with_range(&self) -> impl Iterator<Item = TenantId> {
+        let system_rooms = self.rooms.iter().filter(|id| self.room_row(*id).tenant == SYSTEM);
+        system_rooms.filter_map(|id| {
+            let number = tables::room_name(&self.forest, id).strip_prefix(RANGES_ROOM)?.strip_prefix('.')?;
+            let tenant = TenantId(number.parse().ok()?);
+            self.buckets_of(tenant).is_none_or(|it| !it.0.is_empty()).then_some(tenant)
+        })
+    }
+
     /// The tenants that have rooms here, but no range.
     pub fn tenants_without_range(&self) -> impl Iterator<Item = TenantId> {
         self.quotas.tenants_with_rooms().filter(|tenant| *tenant != SYSTEM && self.holding(*tenant).is_none())

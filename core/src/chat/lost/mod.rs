@@ -282,6 +282,7 @@ impl Search<'_> {
     fn tenants(&self) -> BTreeSet<TenantId> {
         let chat = self.chat;
         let mut tenants = chat.rooms.iter().map(|id| chat.room_row(id).tenant).collect_set();
+        tenants.extend(chat.tenants_with_range());
         tenants.extend(chat.revocations.index.keys().map(|(tenant, _)| *tenant));
         tenants.extend(self.log.actions().map(|action| action.subject().tenant));
         tenants.remove(&SYSTEM);

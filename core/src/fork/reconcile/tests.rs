@@ -10,6 +10,7 @@ use crate::directory::{Change as DirectoryChange, NodeId, Recovery, RegionChange
 use crate::machine::{At, Machine as _};
 use crate::shard::limits::Limits;
 use crate::shard::lineage::{ForkPlan, Survivor};
+use crate::shard::map::SYSTEM;
 use crate::wire::chat::{Command, Erase, JSON, KIND_MESSAGE, Key, MessageEvent, Outcome, Publish};
 use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
 use crate::wire::people::repair::{ROWS_MAX, UserRow, UserTable, admin_command, member_body};
@@ -299,6 +300,16 @@ fn a_profile_that_may_be_newer_than_the_fork_stays_due_also_after_the_upgrade() 
         assert_eq!(shard.erased("old"), [true]);
         assert_eq!(only_verdict(shard.reconcile(&witness)), Verdict::Waits(UNDATED_PROFILE.into()));
     }
+}
+
+#[test]
+fn a_lost_block_is_found_on_a_shard_that_has_none_of_its_tenants_rooms() {
+    let blocker = Subject { tenant: TenantId(2), ..ZED };
+    let witness = lose(|old| {
+        old.act(Action::Plain(Command::RoomOpen { tenant: SYSTEM, room: "buckets.2", user: "admin" }));
+        old.act(Action::Person(blocker, PersonChange::Block { user: "eve", is_on: true, stamp: 0 }));
+    });
+    assert!(witness.changes.iter().any(|it| it.kind == LostKind::Block && it.tenant == blocker.tenant));
 }
 
 #[test]
