@@ -51,6 +51,10 @@ pub trait Machine {
     /// Announces an entry's op, and the shard that has prepared it. It is called before each entry.
     fn set_origin(&mut self, _shard: ShardId, _op: u64) {}
 
+    /// Announces the view in which an entry was prepared. It is called before each entry.
+    #[doc(hidden)]
+    fn set_view(&mut self, _view: u64) {}
+
     /// Announces the id of this replica's log, which a restore or a fork changes. It is not part of the state, and may
     /// affect only queries. Zero stands for none. `is_restored` holds until a restored replica's first restart.
     #[doc(hidden)]

@@ -160,6 +160,10 @@ impl Machine for Chat {
         self.note_origin(shard);
     }
 
+    fn set_view(&mut self, view: u64) {
+        self.entry_view = view;
+    }
+
     fn set_history(&mut self, id: u32, is_restored: bool) {
         self.history_id = id;
         self.is_restored = is_restored;

@@ -62,6 +62,8 @@ pub struct Chat {
     pub(super) prefetched: Prefetched,
     /// Commands executed by this process. Not part of the state.
     pub(super) commands: u64,
+    /// The view in which the current entry was prepared. Not part of the state.
+    pub(super) entry_view: u64,
     /// The id of this replica's log, or zero. Not part of the state.
     pub(super) history_id: u32,
     /// Whether this is the first run of a restored replica. Not part of the state.
@@ -101,6 +103,7 @@ impl Chat {
             scratch: Scratch::new(&limits),
             prefetched: Prefetched::default(),
             commands: 0,
+            entry_view: 0,
             history_id: 0,
             is_restored: false,
             had_copies_at_upgrade: false,

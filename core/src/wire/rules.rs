@@ -90,7 +90,7 @@ pub(crate) struct Rules {
     pub(crate) refuses_missed_rows: bool,
     /// Global rooms gain regions, merge equal creations, remember erasures, are moderated in any region, and confirm
     /// `immutable` for all regions. Their retention does not wait for a peer that has never had them. After a
-    /// restore or a fork, they withhold their text until they have caught up with their peers.
+    /// restore or a fork, they withhold their text until they have caught up with their peers. Each view has its own run.
     pub(crate) global_guarantees: bool,
     /// The shard records its store of attachments, lists them, and can postpone their removal.
     pub(crate) recorded_stores: bool,

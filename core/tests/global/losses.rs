@@ -25,6 +25,26 @@ fn a_restored_home_gets_its_entries_back_after_it_has_written_new_ones() {
     assert_eq!(["title", "meta"].map(|it| all[EU].info("ada")[it].take()), [json!("New"), json!(1)]);
 }
 
+/// A fork can keep an op that the next view has replaced, and peers skip an entry if they have a later one of its run.
+#[test]
+fn entries_of_different_views_have_different_runs() {
+    let [eu, _] = &mut world::<2>();
+    eu.send("ada", "first");
+    eu.send("ada", "second");
+
+    let successor = (eu.harness.cluster.primary().unwrap() + 1) % 3;
+    eu.harness.pass(100);
+    assert_eq!(eu.harness.cluster.transfer_leader(successor), None);
+    eu.harness.pass(1_500);
+    assert_eq!(eu.harness.cluster.primary(), Some(successor));
+    eu.send("ada", "third");
+
+    let messages = eu.messages();
+    let runs = Vec::from_iter(messages.iter().map(|it| &it["origin"]["id"].as_str().unwrap()[16..]));
+    assert_eq!(runs[0], runs[1]);
+    assert_ne!(runs[1], runs[2]);
+}
+
 #[test]
 fn a_lost_creation_and_a_lost_deletion_come_back() {
     let all = &mut regions::<2>();

@@ -167,7 +167,16 @@ impl Chat {
         }
 
         let stamp = turn.now.max(row.highest.get().saturating_add(1));
-        Provenance::new(EntryId { run: row.run, ..EntryId::at(stamp) }, seq, false)
+        Provenance::new(EntryId { run: self.own_run(id), ..EntryId::at(stamp) }, seq, false)
+    }
+
+    /// The run of the entries that the current op writes. Each view has its own, because a fork can keep an op that a
+    /// later view has replaced. A peer that has the later view's entries would otherwise skip that op's.
+    fn own_run(&self, id: RoomId) -> [u8; 8] {
+        let run = u64::from_le_bytes(GlobalRow::at(&self.forest, id).run);
+        let view = if self.rules().global_guarantees { self.entry_view } else { 0 };
+        // The first byte is the region.
+        (run ^ (view << u8::BITS)).to_le_bytes()
     }
 
     /// The prefix of the merged order of a room, or of the thread whose parent has this position.
@@ -406,7 +415,7 @@ impl Chat {
     /// The id of the entry that this region has just appended.
     pub(in crate::chat) fn newest_id(&self, id: RoomId) -> EntryId {
         let row = GlobalRow::at(&self.forest, id);
-        EntryId { run: row.run, ..EntryId::at(row.highest.get()) }
+        EntryId { run: self.own_run(id), ..EntryId::at(row.highest.get()) }
     }
 
     /// Stores a member or a setting that this entry has set.

@@ -76,6 +76,7 @@ impl<M: Machine> Replica<M> {
     /// Gives the state machine the origin and the times of the entry that it is about to execute.
     pub(in crate::vsr) fn pass_time(&mut self, header: &EntryHeader) {
         self.machine.set_origin(ShardId(header.shard.get()), header.op.get());
+        self.machine.set_view(header.view.get());
         self.machine.set_time(header.timestamp.get(), header.reset_time());
 
         let before = self.applied.header().shard_time();
