@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use io_sim::cluster::record::{ClientEvent, Record};
-use tigerchat_core::directory::DirectoryLog;
+use tigerchat_core::directory::{DirectoryLog, SplitStage};
 use tigerchat_core::types::{ClusterId, ShardId, TenantId};
 
 use super::{Checker, DIRECTORY, Run, require};
@@ -38,6 +38,14 @@ impl Checker for Ownership {
     }
 
     fn check(&mut self, run: &Run, record: &Record) -> Result<(), String> {
+        // A fork of the directory can lose the change that let a split's new shard serve, which is then made again.
+        if let Record::Directory(directory) = record
+            && run.forks.of_directory > 0
+            && let Some(open) = directory.open_split().filter(|it| it.stage == SplitStage::Decided)
+        {
+            self.rooms.retain(|_, shard| *shard != open.split.to);
+        }
+
         match record {
             Record::Room { shard, tenant, room } => {
                 self.rooms.insert((*tenant, room.clone()), *shard);
