@@ -9,6 +9,7 @@ use tigerchat_core::clock::{NodeClock, Standing};
 use tigerchat_core::directory::health::Fact;
 use tigerchat_core::types::{Instant, Now, UnixNanos};
 
+use crate::faults::mix::Operation;
 use crate::observe::record::{Fault, Record};
 use crate::observe::tally::Tally;
 use crate::world::World;
@@ -98,6 +99,24 @@ impl World<'_> {
             fault: Fault::ClockStep,
             what: format!("machines {places:?} are {step_s} s ahead"),
         });
+    }
+
+    /// A recovery lets one machine commit alone. If it boots with a wrong clock while no node within its reach has the
+    /// cluster's time, only `node.max_downtime` can stop it, which is checked outside `core`.
+    pub(super) fn correct_clock_of_sole_survivor(&mut self, host: Place) {
+        let clock = self.clock(host);
+        let boots_wrong = clock.boots_with_step && clock.anchor.is_none() && clock.step_s != 0;
+        drop(clock);
+
+        let has_time = |other: Place| {
+            self.processes[other].is_up()
+                && !self.network.is_cut(other, host)
+                && self.clock(other).node.anchor().is_some()
+        };
+        if boots_wrong && self.is_running(Operation::Recovery) && !(0..self.nodes()).any(has_time) {
+            self.clock(host).heal();
+            self.tally(Tally::Excused("sole-survivor-clock"));
+        }
     }
 
     /// Follows the manual if `status` reports a dispute of clocks that cannot end by itself, because a dead machine leaves no
