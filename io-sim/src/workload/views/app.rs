@@ -134,7 +134,8 @@ impl App {
     }
 
     pub(super) fn step(&mut self, turn: &mut Turn<'_, '_>) {
-        if turn.percent(3) {
+        // A restart repairs the views, and the audit comes long after a fork.
+        if turn.percent(if turn.scene.is_forked { 1 } else { 3 }) {
             return self.restart(turn);
         }
 
