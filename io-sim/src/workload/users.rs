@@ -478,11 +478,11 @@ impl World<'_> {
             .filter(|_| self.users.greed.is_some())
             .for_each(ApiClients::note_tenant_shares);
         self.begin_model();
-        let first_visitor = self.users.crowd.as_ref().map(|crowd| crowd.visitors.start);
+        let visitors = self.users.crowd.as_ref().map_or(0..0, |crowd| crowd.visitors.clone());
         for user in 0..self.users.count() {
             self.identify(user);
             // The first visitor's timer drives the whole crowd.
-            if first_visitor.is_some_and(|first| user > first) {
+            if visitors.contains(&user) && user != visitors.start {
                 continue;
             }
             let at = self.soon(Duration::from_millis(100));
