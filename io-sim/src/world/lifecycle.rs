@@ -29,7 +29,7 @@ impl World<'_> {
         match self.cluster.machines.get(host) {
             Some(machine) if machine.is_installed && !machine.is_held_down => {
                 self.correct_clock_of_sole_survivor(host);
-                self.clock(host).start_process(self.now)
+                self.clock(host).start_process(self.now);
             }
             None if !self.lost.has_no_disk(host) => {}
             _ => return,

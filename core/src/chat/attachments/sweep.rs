@@ -154,7 +154,7 @@ impl Search<'_, '_> {
                 // This cluster was restored from a backup, and the original may have used the upload since. From
                 // release 4, the edge leaves the removal due until the cluster has taken the object over.
                 Some(it) if it.is_unused() && is_inherited && !chat.rules().recorded_stores => {
-                    garbage.removes = 0
+                    garbage.removes = 0;
                 }
                 Some(it)
                     if !it.is_unused()
