@@ -40,9 +40,11 @@ pub(super) struct App {
     has_started: bool,
 }
 
+type Reading = Pin<Box<dyn Future<Output = Result<Truth, Error>>>>;
+
 #[derive(Default)]
 struct Audit {
-    reading: Option<Pin<Box<dyn Future<Output = Result<Truth, Error>>>>>,
+    reading: Option<Reading>,
     read_at: Option<Instant>,
     truth: Option<Truth>,
     differs_since: Option<Instant>,

@@ -178,7 +178,7 @@ impl Follower {
             Update::Discontinuity(discontinuity) => self.on_discontinuity(turn, discontinuity),
             Update::Live => self.is_live = true,
             Update::Present(users) if self.options.list_presence => {
-                self.present = Some(users.into_iter().collect())
+                self.present = Some(users.into_iter().collect());
             }
             Update::Presence { user, present: true } => _ = self.present.as_mut().map(|it| it.insert(user)),
             Update::Presence { user, present: false } => _ = self.present.as_mut().map(|it| it.remove(&user)),

@@ -109,13 +109,13 @@ impl Views {
     pub(crate) fn add_to(users: &mut Users, drawn: &Drawn, edges: usize, seed: u64) {
         let mut random = Random::new(seed, "views", 0);
         users.add_socket_user(TENANT, "script", |world, user| {
-            world.with_views(|it, world| it.play(world, user))
+            world.with_views(|it, world| it.play(world, user));
         });
 
         let mut apps = Vec::new();
         for name in [BACKEND].into_iter().chain(USERS) {
             let user = users.add_socket_user(TENANT, name, |world, user| {
-                world.with_views(|it, world| it.wake(world, user))
+                world.with_views(|it, world| it.wake(world, user));
             });
             apps.push(App::new(name, user, edges, &mut random));
         }
