@@ -268,7 +268,7 @@ fn restrict_room(name: &str, room: &Room, generator: &mut Generator) -> Vec<Call
     match generator.below(8) {
         0 | 1 => calls.push(call("room_delete", json!({"room": name}))),
         2 if room.regions.is_none() => {
-            calls.push(call("room_update", json!({"room": name, "immutable": true})))
+            calls.push(call("room_update", json!({"room": name, "immutable": true})));
         }
         _ => {}
     }

@@ -109,7 +109,7 @@ impl World<'_> {
         for (index, tenant) in TENANTS.into_iter().enumerate().take(self.model_count()) {
             match notice {
                 Notice::Begun(operation) if FORKING.contains(&operation) => {
-                    self.api().workloads[index].expect_forks()
+                    self.api().workloads[index].expect_forks();
                 }
                 Notice::Forked(fork) => self.report_fork(index, fork),
                 Notice::Ended(operation, subject) if subject.is_none_or(|it| it == tenant) => {

@@ -38,13 +38,14 @@ fn has_all_features(chat: &Chat) -> bool {
 }
 
 /// Encrypted and global rooms count only where devices and relays use them.
-fn feature_of(method: &str) -> Option<Feature> {
+fn feature_of(method: &str, is_deleting: bool) -> Option<Feature> {
     Some(match method {
         "member_set" | "member_remove" | "members" => Feature::Members,
         "edit" | "react" => Feature::Edits,
         "erase" => Feature::Erasure,
         "user_set" | "block" | "unblock" | "report" | "user_export" => Feature::People,
         "user_delete" => Feature::UserDeletion,
+        "user_deletion" if is_deleting => Feature::UserDeletion,
         "changes" => Feature::ChangeStream,
         "upload" | "download" => Feature::Attachments,
         _ => return None,
@@ -102,13 +103,16 @@ impl World<'_> {
     /// Counts what the workload of this user has judged.
     pub(super) fn tally_model(&mut self, user: usize) {
         let tenant = self.users.users[user].tenant;
+        let is_deleting = self.api().client(user).0.is_deleting();
         let mut replies = 0;
         let mut refusals = 0;
         for remark in self.api().client(user).0.take_remarks() {
             match remark {
                 Remark::Succeeded(method) => {
                     replies += 1;
-                    feature_of(method).into_iter().for_each(|it| self.tally(Tally::Used(tenant, it)));
+                    feature_of(method, is_deleting)
+                        .into_iter()
+                        .for_each(|it| self.tally(Tally::Used(tenant, it)));
                 }
                 Remark::Refused => refusals += 1,
                 Remark::Excused(exception) => self.tally(Tally::Excused(exception)),
