@@ -54,8 +54,13 @@ impl World<'_> {
         let mut map = directory.shard_map();
         let used: BTreeSet<ShardId> = map.tenants.values().flat_map(|tenant| tenant.shards.clone()).collect();
         let used = Vec::from_iter(used);
+        let may_fork = self.cluster.setup.mix.forks();
         for tenant in map.tenants.values_mut() {
-            tenant.shards = vec![*self.cluster.faults.random.pick(&used)];
+            // With the first of several shards alone, the edge would end their comparison after a fork. No real edge has
+            // that map, because it learns the forks and the shards from one directory.
+            let first = (may_fork && tenant.shards.len() > 1).then(|| tenant.shards[0]);
+            let choices = Vec::from_iter(used.iter().copied().filter(|shard| Some(*shard) != first));
+            tenant.shards = vec![*self.cluster.faults.random.pick(&choices)];
         }
         let chosen = Vec::from_iter(map.tenants.iter().map(|(id, it)| (id.0, it.shards[0].0)));
         self.start_probe(map, format!("{chosen:?}"));
