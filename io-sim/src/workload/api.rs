@@ -168,6 +168,7 @@ impl ApiClients {
         let calls = if in_cluster { CALLS } else { CALLS.min(drawn.work.operations / 2) };
         setup.extra_scenes = if in_cluster { CLUSTER_SCENES } else { 0 };
         setup.focuses = true;
+        setup.has_cut_edges = drawn.apart.as_ref().is_some_and(|apart| apart.for_good);
         (setup.methods, setup.calls, setup.has_small_tables) =
             (Edge::methods().collect(), calls / count as u32, true);
         (setup.typed, setup.has_terminal) = ((0..TERMINAL).filter(|_| random.chance(BINARY)).collect(), true);

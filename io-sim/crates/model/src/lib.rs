@@ -108,6 +108,9 @@ pub struct Setup {
     /// The shards have space for the rooms of this many more scenes than usual.
     #[doc(hidden)]
     pub extra_scenes: u32,
+    /// Even after the faults, an edge may reach no majority of the replicas directly.
+    #[doc(hidden)]
+    pub has_cut_edges: bool,
     /// No write may be such that the loss of its answer would end the scene.
     keeps_scene: bool,
     tables: tables::Tables,

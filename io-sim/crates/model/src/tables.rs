@@ -53,8 +53,7 @@ impl Table {
             }
             Self::Erasures => call.method == "erase",
             Self::Revocations => matches!(call.method, "revoke" | "user_delete"),
-            // The edge makes a key for a write that has none.
-            Self::Keys => call.takes_key() && !call.gives("idempotency_key"),
+            Self::Keys => uses_key(call) && !call.gives("idempotency_key"),
             Self::Threads => call.gives("parent"),
             Self::Members => call.method == "room_create",
             Self::Annotations => matches!(call.method, "edit" | "react"),
@@ -77,7 +76,7 @@ pub(crate) struct Tables {
 
 impl Tables {
     pub(crate) fn count_key(&mut self, call: &Call) {
-        *self.keys_sent.entry(key_owner(call).into()).or_default() += u32::from(call.takes_key());
+        *self.keys_sent.entry(key_owner(call).into()).or_default() += u32::from(uses_key(call));
     }
 
     /// A full table replaces some of a tenant's revocations by one for all its users.
@@ -105,6 +104,11 @@ impl Tables {
         refusals.perhaps(may_be_misdated, "key_too_old");
         refusals.perhaps(may_be_misdated, "key_from_future");
     }
+}
+
+/// The edge makes a key for an entry that has none, such as the first of a direct room.
+fn uses_key(call: &Call) -> bool {
+    call.takes_key() || call.method == "direct_open"
 }
 
 /// The keys of a tenant's revocations have one share together.

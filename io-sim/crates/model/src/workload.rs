@@ -569,7 +569,7 @@ impl Workload {
                 self.covered.insert(format!("error.{}", error.text("name")));
             }
             (Some(PREMATURE_ID), _) => {
-                self.verdict = Err(Violation(format!("a command before `connect` got {frame}")))
+                self.verdict = Err(Violation(format!("a command before `connect` got {frame}")));
             }
             (Some(CONNECT_ID), None) => self.on_login(index, &frame["connect"], now),
             (None, None) => {
@@ -624,6 +624,11 @@ impl Workload {
             self.clients[index].attempt = None;
             self.script.give_up_read();
             return;
+        }
+
+        if name == "behind" && call.method == "receipt" && self.is_calm && self.setup.has_cut_edges {
+            self.clients[index].attempt = None;
+            return self.excuse("receipt-without-majority");
         }
 
         // A full key table takes no key from the future, and an edge's clock may be minutes ahead.
