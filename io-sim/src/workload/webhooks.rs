@@ -49,14 +49,17 @@ const CONTROL_ROOM: &str = "webhook.";
 const CATCH_UP: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(250);
 
+/// An edge's place and life, the cluster id that it sees, and a shard.
+type FeedId = ((Place, u64), ClusterId, u32);
+
 #[derive(Debug)]
 pub(crate) struct Webhooks {
     random: Random,
     /// The tenants that have a webhook. Others may exist.
     tenants: [TenantId; 2],
     may_fork: bool,
-    /// An op that each sender's feed has passed and when that was seen, by place, life, cluster id and shard.
-    feeds: BTreeMap<((Place, u64), ClusterId, u32), (u64, Instant)>,
+    /// An op that each sender's feed has passed and when that was seen.
+    feeds: BTreeMap<FeedId, (u64, Instant)>,
     offline: OfflineReads,
     /// The longest time of a request or an answer on its way.
     latency: Duration,

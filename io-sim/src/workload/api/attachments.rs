@@ -326,7 +326,7 @@ impl World<'_> {
             return;
         }
         let deadline = self.now.after(CATCH_UP);
-        while !(self.tidy_store() && self.check_store().is_ok()) && !self.stopped && self.now < deadline {
+        while (!self.tidy_store() || self.check_store().is_err()) && !self.stopped && self.now < deadline {
             self.run_until(self.now.after(POLL));
         }
         match self.check_store() {
