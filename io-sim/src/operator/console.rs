@@ -18,7 +18,8 @@ use crate::world::links::Operator;
 use crate::world::network::Place;
 use crate::world::random::Random;
 
-const CLIENT: EdgeId = EdgeId(6);
+/// It is odd, because the stewards of the replicas have the small even ids.
+const CLIENT: EdgeId = EdgeId(7);
 const POLL: Duration = Duration::from_millis(15);
 /// How long a command is repeated after temporary refusals.
 const REFUSED_MAX: Duration = Duration::from_secs(2);
