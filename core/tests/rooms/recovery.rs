@@ -93,6 +93,17 @@ fn h53_a_fork_ends_connections_and_an_earlier_id_is_told_its_op() {
 }
 
 #[test]
+fn an_edge_that_has_just_learned_of_a_fork_does_not_take_an_unknown_id_for_another_cluster() {
+    let mut harness = harness();
+    team(&mut harness);
+    announce(&mut harness, ShardId(2), 0);
+    assert_eq!(connect(&mut harness, 2, ClusterId(7))["error"]["name"], "behind");
+
+    harness.pass(1_500);
+    assert_eq!(connect(&mut harness, 3, ClusterId(7))["error"]["name"], "cluster_replaced");
+}
+
+#[test]
 fn h53_each_position_resumes_or_is_told_the_first_retracted_entry() {
     for written in 0..5 {
         let mut harness = harness();
