@@ -324,7 +324,7 @@ impl Sweeper<'_> {
             origin: self.env.origin().into(),
             now: self.env.now.wall.0.into(),
             since: pass.since.into(),
-            space: PAGE_MAX.min(self.env.config.limits.request / 2).into(),
+            space: (PAGE_MAX.min(self.env.config.limits.request / 2) | Sweep::CHECKS_OWNERS).into(),
         };
         let question = Question::Attachments(AttachmentQuery::Sweep { sweep, cursor: &pass.cursor });
         let read = NewRead::new(Purpose::Sweep(pass.number), question, pass.floor).trusted();

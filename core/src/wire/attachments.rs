@@ -183,8 +183,17 @@ pub(crate) struct Sweep {
     pub(crate) now: U64,
     /// What retention or a deletion had removed by this op has been swept.
     pub(crate) since: U64,
-    /// The most bytes of garbage.
+    /// The most bytes of garbage. Its lowest bit is [`Self::CHECKS_OWNERS`].
     pub(crate) space: U32,
+}
+
+impl Sweep {
+    /// The edge removes only objects that its cluster owns. An edge of 0.1.2 does not check that, and its space is even.
+    pub(crate) const CHECKS_OWNERS: u32 = 1;
+
+    pub(crate) fn checks_owners(&self) -> bool {
+        self.space.get() & Self::CHECKS_OWNERS != 0
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -101,7 +101,7 @@ fn an_unused_upload_ends_on_an_idle_shard() {
 }
 
 #[test]
-fn an_unused_upload_from_before_a_restore_is_due_for_removal_like_any_other() {
+fn an_unused_upload_from_before_a_restore_is_removed_only_by_an_edge_that_checks_owners() {
     let mut harness = harness();
     add_store(&mut harness, Duration::from_secs(1));
     let (mut ada, _) = team(&mut harness);
@@ -109,14 +109,16 @@ fn an_unused_upload_from_before_a_restore_is_due_for_removal_like_any_other() {
     sweep(&mut harness, |_| true);
 
     let Origin(own) = Origin::of(harness.edge(0).config().cluster);
-    let [original, restored] = [own, !own].map(|origin| {
-        // The sweep query of `docs/reference/attachments-format.md`.
-        let query = [&[32_u8][..], &origin.to_le_bytes(), &[0; 16], &1_024_u32.to_le_bytes()].concat();
-        let mut page = Vec::<u8>::new();
-        harness.cluster.replica(0).machine().query(&query, &mut NoBlocks, &mut page).unwrap();
-        page
-    });
+    let [original, restored, for_old_edge] =
+        [(own, 1_025_u32), (!own, 1_025), (!own, 1_024)].map(|(origin, space)| {
+            // The sweep query of `docs/reference/attachments-format.md`.
+            let query = [&[32_u8][..], &origin.to_le_bytes(), &[0; 16], &space.to_le_bytes()].concat();
+            let mut page = Vec::<u8>::new();
+            harness.cluster.replica(0).machine().query(&query, &mut NoBlocks, &mut page).unwrap();
+            page
+        });
     assert_eq!(restored, original);
+    assert_ne!(for_old_edge, original);
     assert_eq!(sweep(&mut harness, |_| false), BTreeSet::from([unused]));
 }
 

@@ -146,14 +146,15 @@ impl Search<'_, '_> {
             let mut garbage = Garbage { due_s: due_s.into(), ..self.removal(&key, &value) };
             let tenant = TenantId(garbage.tenant.get());
             let is_inherited = garbage.id.origin != self.sweep.origin;
+            let checks_owner = chat.rules().recorded_stores && self.sweep.checks_owners();
             match chat.attachment(&mut self.source, tenant, &garbage.id) {
                 Some(it) if chat.serves_attachment(&mut self.source, &it) => {
                     garbage.removes = 0;
                     garbage.forgets = 0;
                 }
-                // This cluster was restored from a backup, and the original may have used the upload since. From
-                // release 4, the edge leaves the removal due until the cluster has taken the object over.
-                Some(it) if it.is_unused() && is_inherited && !chat.rules().recorded_stores => {
+                // This cluster was restored from a backup, and the original may have used the upload since. An edge
+                // that checks owners leaves the removal due until the cluster has taken the object over.
+                Some(it) if it.is_unused() && is_inherited && !checks_owner => {
                     garbage.removes = 0;
                 }
                 Some(it)
