@@ -133,13 +133,17 @@ impl Swarm {
 
     /// Takes a result, unless its seed is not of this swarm or has one already.
     pub fn add(&mut self, result: &SeedResult) {
-        let &SeedResult { seed, stats, cpu, digest, .. } = result;
+        let seed = result.seed;
         let is_own = self.orders.seeds.contains(&seed) && self.part.is_none_or(|part| part.has(seed));
         if is_own && !self.by_seed.contains_key(&seed) {
-            self.by_seed
-                .insert(seed, Measured { stats, cpu, view_changes: result.view_changes.clone(), digest });
-            self.harvest.add(result);
+            self.record(result);
         }
+    }
+
+    fn record(&mut self, result: &SeedResult) {
+        let &SeedResult { seed, stats, cpu, digest, .. } = result;
+        self.by_seed.insert(seed, Measured { stats, cpu, view_changes: result.view_changes.clone(), digest });
+        self.harvest.add(result);
     }
 
     /// The number of its seeds that have no result, or `None` if only time limits it.
@@ -184,7 +188,7 @@ impl Swarm {
             loop {
                 match results.recv_timeout(Duration::from_millis(100)) {
                     Ok(result) => {
-                        self.add(&result);
+                        self.record(&result);
                         progress(&self.harvest, Some(&result));
                     }
                     Err(mpsc::RecvTimeoutError::Timeout) => progress(&self.harvest, None),
