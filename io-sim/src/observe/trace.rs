@@ -186,10 +186,11 @@ impl World<'_> {
         }
         let counts = self.disk_counts_of(process.guests.iter().copied().chain([place]));
         if seen.disk != counts {
+            // A restore gives a machine new disks, whose counts begin at zero.
             let more = DiskCounts {
-                damaged: counts.damaged - seen.disk.damaged,
-                repaired: counts.repaired - seen.disk.repaired,
-                errors: counts.errors - seen.disk.errors,
+                damaged: counts.damaged.saturating_sub(seen.disk.damaged),
+                repaired: counts.repaired.saturating_sub(seen.disk.repaired),
+                errors: counts.errors.saturating_sub(seen.disk.errors),
             };
             seen.disk = counts;
             emit(self.now, Sight::Disk { place, more });
