@@ -24,12 +24,13 @@ use crate::writes::{self, Write};
 use crate::{Setup, Verdict, Violation, reads, request, require};
 
 /// The errors that a read gives only from the latest state.
-const DENIALS: [&str; 7] = [
+const DENIALS: [&str; 8] = [
     "room_unknown",
     "not_member",
     "banned",
     "epoch_mismatch",
     "position_ahead",
+    "position_retracted",
     "parent_unknown",
     "attachment_unknown",
 ];
