@@ -84,8 +84,8 @@ impl Writes {
         let first = number(if is_gone { &reply["error"]["seq"] } else { &reply["history"]["first"] });
 
         self.first[room] = self.first[room].max(first);
-        // With a limit of one, it only looks an entry up.
-        if is_gone && query["limit"] != 1 {
+        // With a limit of one, it only looks an entry up. After a fork, that is also how it finds its position.
+        if is_gone && (query["limit"] != 1 || self.forks() > 0) {
             self.gaps[room].push(number(&query["from"])..first);
         }
     }
