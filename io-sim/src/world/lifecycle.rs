@@ -191,7 +191,7 @@ impl World<'_> {
         other.close();
         self.crashes += other.crashes;
         self.events += other.events;
-        self.count(12, super::beginning(&other.digest().0), 0);
+        self.count(12, other.digest().short(), 0);
         self.leak = self.leak.take().or(other.leak);
     }
 

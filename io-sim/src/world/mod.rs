@@ -514,13 +514,13 @@ impl<'a> World<'a> {
                 self.turn(place);
             }
             Event::Arrival { from, to, command, bytes, connection, number } => {
-                self.count(2, (from as u64) << 32 | to as u64, beginning(&bytes));
+                self.count(2, (from as u64) << 32 | to as u64, header_summary(&bytes));
                 let received = self.network.carries(from, to, connection) && self.processes[to].is_up();
                 self.deliver((from, to), command, received.then_some(bytes), number);
             }
             Event::SignedArrival { from, sent, bytes, connection, number } => {
                 let (to, command) = (sent.to, sent.frame_header().command());
-                self.count(9, (from as u64) << 32 | to as u64, beginning(sent.frame()));
+                self.count(9, (from as u64) << 32 | to as u64, header_summary(sent.frame()));
                 let received = self.network.carries(from, to, connection) && self.processes[to].is_up();
                 let frame = if received { self.admit(from, &sent, &bytes) } else { None };
                 self.deliver((from, to), command, frame, number);
@@ -721,7 +721,7 @@ pub(crate) fn zone_of(layout: &Layout, op: &DiskOp) -> Option<Zone> {
 }
 
 /// A summary of a frame's header. It leaves out the checksum, which depends on the build.
-fn beginning(bytes: &[u8]) -> u64 {
+fn header_summary(bytes: &[u8]) -> u64 {
     let (words, _) = bytes.get(size_of::<Digest>()..FRAME_HEADER).unwrap_or_default().as_chunks();
     words.iter().fold(bytes.len() as u64, |sum, word| sum.rotate_left(7) ^ u64::from_le_bytes(*word))
 }
