@@ -8,6 +8,7 @@ use tigerchat_core::types::{ShardId, TenantId};
 
 use crate::faults::cluster::EXISTING;
 use crate::faults::mix::{Operation, Workload};
+use crate::observe::tally::Tally;
 use crate::run::operations::LOOK;
 use crate::workload::notices::Notice;
 use crate::workload::residents;
@@ -27,6 +28,14 @@ const LAST_OF_USERS: TenantId = TenantId(3);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 const STAGES: [SplitStage; 4] =
     [SplitStage::Copying, SplitStage::Fencing, SplitStage::Decided, SplitStage::Clearing];
+
+/// A split that has been announced. It may yet be cancelled, or lost in a fork.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BegunSplit {
+    tenant: TenantId,
+    /// The number of splits that the directory had before.
+    earlier: usize,
+}
 
 impl World<'_> {
     pub(crate) fn run_splits(&mut self, random: &mut Random) -> Option<()> {
@@ -50,8 +59,7 @@ impl World<'_> {
     }
 
     fn split(&mut self, tenant: TenantId, random: &mut Random) -> Option<()> {
-        self.announce(Notice::Begun(Operation::Split));
-        let done = self.cluster.seen.directory.splits().len();
+        let split = self.announce_split(tenant);
         for attempt in 0..ATTEMPTS_MAX {
             self.begin_split(tenant, random)?;
             if attempt == 0 && random.chance(CANCELS) {
@@ -62,27 +70,39 @@ impl World<'_> {
             }
 
             self.await_end_of_split()?;
-            if self.cluster.seen.directory.splits().len() > done {
+            if self.has_moved_rooms(split) {
                 break;
             }
         }
-        self.finish_split(tenant)
+        self.finish_split(split)
     }
 
-    /// Begins a split, and returns its tenant at a random stage. [`Self::finish_split`] must follow.
-    pub(crate) fn split_partly(&mut self, random: &mut Random) -> Option<TenantId> {
+    /// Begins a split, and returns at a random stage. [`Self::finish_split`] must follow.
+    pub(crate) fn split_partly(&mut self, random: &mut Random) -> Option<BegunSplit> {
         let tenant = self.choose_tenant(random);
-        self.announce(Notice::Begun(Operation::Split));
+        let split = self.announce_split(tenant);
         self.begin_split(tenant, random)?;
         self.await_stage(*random.pick(&STAGES))?;
         self.run_for(random.duration(&(Duration::ZERO..=LOOK)));
-        Some(tenant)
+        Some(split)
     }
 
-    pub(crate) fn finish_split(&mut self, tenant: TenantId) -> Option<()> {
+    pub(crate) fn finish_split(&mut self, split: BegunSplit) -> Option<()> {
         self.await_end_of_split()?;
-        self.end_operation(Operation::Split, Some(tenant));
+        self.end_operation(Operation::Split, Some(split.tenant));
+        if self.has_moved_rooms(split) {
+            self.tally(Tally::Operated(Operation::Split, Some(split.tenant)));
+        }
         Some(())
+    }
+
+    fn announce_split(&mut self, tenant: TenantId) -> BegunSplit {
+        self.announce(Notice::Begun(Operation::Split));
+        BegunSplit { tenant, earlier: self.cluster.seen.directory.splits().len() }
+    }
+
+    fn has_moved_rooms(&self, split: BegunSplit) -> bool {
+        self.cluster.seen.directory.splits().len() > split.earlier
     }
 
     /// The tenant at which an operation is aimed.

@@ -46,8 +46,10 @@ impl World<'_> {
         self.notify_model(notice);
         self.pace_model(notice);
         self.users.applications.on_notice(notice);
-        if let Notice::Ended(operation, tenant) = notice {
-            self.tally(Tally::Operated(operation, tenant));
+
+        // A split may end without an effect, so it reports its own.
+        if let Notice::Ended(operation, None) = notice {
+            self.tally(Tally::Operated(operation, None));
         }
     }
 }

@@ -40,9 +40,9 @@ impl World<'_> {
         self.await_regions()?;
 
         let mix = self.cluster.setup.mix.clone();
-        let mut split_tenant = None;
+        let mut split = None;
         match random.below(8) {
-            0..=2 if mix.does(Operation::Split) => split_tenant = self.split_partly(random),
+            0..=2 if mix.does(Operation::Split) => split = self.split_partly(random),
             3..=6 if mix.does(Operation::Switch) => self.hand_over_all()?,
             7 => {
                 self.fall_behind(random);
@@ -55,7 +55,7 @@ impl World<'_> {
         if self.is_running(Operation::Switch) {
             self.end_operation(Operation::Switch, None);
         }
-        split_tenant.map_or(Some(()), |tenant| self.finish_split(tenant))
+        split.map_or(Some(()), |split| self.finish_split(split))
     }
 
     /// Switches, and returns right after the last handover, before the old members have fetched anything.

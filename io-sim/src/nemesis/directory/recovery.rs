@@ -58,7 +58,7 @@ impl World<'_> {
         let kept = Vec::from_iter(nodes.iter().copied().filter(|it| !lost.contains(it)));
 
         let meets_split = random.chance(DURING_SPLIT) && self.cluster.setup.mix.does(Operation::Split);
-        let split_tenant = if meets_split { self.split_partly(random) } else { None };
+        let split = if meets_split { self.split_partly(random) } else { None };
         // The moderator needs a quorum of every shard on the lost nodes.
         let is_moderated = kept.len() == 1 && !meets_split;
         let mut moderation =
@@ -92,7 +92,7 @@ impl World<'_> {
         self.await_redundancy().then_some(())?;
         self.repeat_lost_changes(&[], moderation.filter(|_| accident.left_out.is_empty()));
         self.end_operation(Operation::Recovery, None);
-        split_tenant.map_or(Some(()), |tenant| self.finish_split(tenant))
+        split.map_or(Some(()), |split| self.finish_split(split))
     }
 
     /// Two nodes, which have the quorum of a tenant's shard if possible.
