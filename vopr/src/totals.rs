@@ -1,4 +1,4 @@
-//! The counts of the runs that a swarm adds to some of its seeds, and their minimums.
+//! The counts of the runs with global rooms, devices or the bridge, and their minimums.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -157,7 +157,7 @@ impl Simulation {
                     return Err(format!("each drill has its own cluster, so {part} does not apply"));
                 }
                 _ if name == Plan::GLOBAL.name || Plan::APPLICATIONS.iter().any(|plan| plan.name == name) => {
-                    return Err(format!("its regions have no directory, so {part} does not apply to {name}"));
+                    return Err(format!("{part} does not apply to {name}; use {CLUSTER_PLAN},with=WORKLOAD"));
                 }
                 Some(("with", names)) => {
                     topology.mix = Some(Mix::parse(names)?);

@@ -239,7 +239,6 @@ impl<'a> Builds<'a> {
             arguments.extend(twice);
             let Some((seed, checker)) = first_failure(buggy, switch, &arguments)? else { break };
             let failing = seed.to_string();
-            // `--seed` would leave out the runs of other plans that a swarm adds to some seeds.
             let mut control = vec!["--plan", &bug.plan, "--json", "--start", &failing, "--seeds", "1"];
             control.extend(twice);
             if first_failure(sound, None, &control)?.is_some() {
