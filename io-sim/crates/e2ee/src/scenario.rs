@@ -172,7 +172,7 @@ impl<S: Suite> Scenario<S> {
         let first = &self.hosts[self.first_device(at)];
         if !first.absences.is_registered(&first.store) {
             self.hosts[at].link.close(network, self.now + LINKING_DELAY_MS);
-            self.ledger.exceptions.get_mut().push("device-links-later-after-fork");
+            self.ledger.exceptions().push("device-links-later-after-fork");
         }
     }
 
@@ -425,6 +425,6 @@ impl<S: Suite> Scenario<S> {
 
     /// The name of an exception for each result that was excused since the last call.
     pub fn take_exceptions(&mut self) -> Vec<&'static str> {
-        self.ledger.exceptions.take()
+        std::mem::take(&mut self.ledger.exceptions())
     }
 }

@@ -7,8 +7,8 @@ mod fences;
 pub(crate) mod integrity;
 mod keys;
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
 
 use serde_json::Value;
 use tigerchat_e2ee_core::crypto::Crypto;
@@ -64,8 +64,8 @@ pub(crate) struct Ledger {
     pub(crate) has_retention: bool,
     /// How often the cluster has got a new id.
     pub(crate) forks: usize,
-    /// The exceptions that have been used and not yet reported.
-    pub(crate) exceptions: RefCell<Vec<&'static str>>,
+    /// The exceptions that have been used and not yet reported. A `RefCell` would keep the public scenario from being `Sync`.
+    exceptions: Mutex<Vec<&'static str>>,
     /// The entries that the backend has erased.
     erasures: Vec<Point>,
     /// Every device must read the drafts from this number on.
@@ -122,9 +122,13 @@ impl Ledger {
         }
     }
 
+    pub(crate) fn exceptions(&self) -> MutexGuard<'_, Vec<&'static str>> {
+        self.exceptions.lock().expect("no holder panics")
+    }
+
     /// Counts the use of an exception, and returns whether there is one.
     fn excuses(&self, exception: Option<&'static str>) -> bool {
-        self.exceptions.borrow_mut().extend(exception);
+        self.exceptions().extend(exception);
         exception.is_some()
     }
 
