@@ -39,7 +39,12 @@ impl Write<'_> {
     /// The state at the write's op, still without its effect.
     pub(crate) fn successor(self, state: &State, result: &Value) -> Verdict<State> {
         let op = result.has_between("op", state.op.max(self.start.op + 1), u64::MAX)?;
-        let (time, people) = (state.time.max(result.number("time")), self.tenant.people.clone());
+        let time = state.time.max(result.number("time"));
+
+        // The operator's writes can share a round with one that has changed the users.
+        let has_newer = state.people.version > self.tenant.people.version;
+        let people = if has_newer { &state.people } else { &self.tenant.people }.clone();
+
         let may_be_resent = self.answer.follows_unknown && self.call.client != OPERATOR;
         let may_be_early = self.call.sets_state() || (self.call.method == "read" && may_be_resent);
         Ok(State { op, time, people, may_be_early, may_be_resent, ..state.clone() })
