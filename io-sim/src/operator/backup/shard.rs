@@ -97,7 +97,10 @@ impl World<'_> {
             restored = restored.sealed(cipher.envelope(), sealing.clone());
         }
 
+        // A restore writes a new file, so a lost write must not uncover the superblock of a formatted one.
         let disk = process.disk.as_mut().expect("replicas have disks");
+        disk.replace(&[]);
+
         let grid = backup.config().layout.grid();
         let mut image = vec![0; grid.block_bytes()];
         for (reference, payload) in backup.blocks.iter().chain(renamed.iter().map(|it| (&it.0, &it.1))) {
