@@ -11,6 +11,7 @@ mod together;
 
 use std::fmt;
 use std::fs;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError, mpsc};
@@ -24,7 +25,7 @@ use cache::Cache;
 use table::Table;
 
 const HELP: &str = "\
-cargo xtask bugs [--only NAME] [--seeds N] [--deep] [--unasserted | --tests] [--list]
+cargo xtask bugs [--only NAME] [--seeds N] [--deep] [--unasserted | --tests] [--incremental] [--build | --list]
 
 Checks that the simulator finds each planted bug in vopr/bugs. Prints the checker and seed that found each
 one. Fails if a bug survives, or is found only by checkers that its `Expected:` header does not list.
@@ -41,6 +42,8 @@ run resumes. The final table has a column for each mode that has run on the curr
   --deep        Only the deep bugs, all in one swarm
   --unasserted  Compile out core's assertions, so that the checkers alone must find each bug
   --tests       Run the core tests of each bug's hazard (h14_…) instead of the simulator
+  --incremental Use the test profile, which builds sooner after an edit and runs more slowly
+  --build       Only build the switches, to replay a seed with one
   --list        List the bugs and their hazards
 
 See docs/internals/testing/planted-bugs.md.";
@@ -53,7 +56,16 @@ struct Options {
     deep: bool,
     unasserted: bool,
     tests: bool,
-    list: bool,
+    profile: Option<&'static str>,
+    task: Task,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Task {
+    #[default]
+    Search,
+    Build,
+    List,
 }
 
 impl Options {
@@ -83,6 +95,13 @@ struct Bug {
 }
 
 impl Bug {
+    /// The number of its switch. It depends only on the name, so a new bug changes no other bug's code.
+    fn number(&self) -> u32 {
+        let mut hasher = DefaultHasher::new();
+        self.name.hash(&mut hasher);
+        u32::try_from(hasher.finish() >> 33).expect("31 bits are left")
+    }
+
     fn expects(&self, checker: &str) -> bool {
         // A cluster run reports the common checkers with a prefix.
         let names = [checker, checker.trim_start_matches("cluster-")];
@@ -126,7 +145,9 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Outcome<Option<Options>
             "--deep" => options.deep = true,
             "--unasserted" => options.unasserted = true,
             "--tests" => options.tests = true,
-            "--list" => options.list = true,
+            "--incremental" => options.profile = Some("test"),
+            "--build" => options.task = Task::Build,
+            "--list" => options.task = Task::List,
             "--help" | "-h" => {
                 println!("{HELP}");
                 return Ok(None);
@@ -146,7 +167,11 @@ fn search_all(options: &Options) -> Outcome<bool> {
     let bugs = read_bugs(&root.join("vopr/bugs"))?;
     let asked =
         |bug: &&Bug| options.only.is_empty() || options.only.iter().any(|only| bug.name.contains(only));
-    if options.list {
+    if options.task == Task::Build {
+        Builds::new(root, &bugs, options, 1)?.replay_hint().iter().for_each(|how| println!("{how}"));
+        return Ok(true);
+    }
+    if options.task == Task::List {
         for bug in bugs.iter().filter(asked) {
             let deep = if bug.deep.is_some() { " (deep)" } else { "" };
             println!("{:<34} {:<10} {}{deep}", bug.name, bug.hazard, bug.what);
@@ -173,8 +198,7 @@ fn search_all(options: &Options) -> Outcome<bool> {
         let at_a_time = if options.deep { 1 } else { cores.min(unknown.len()) };
         let builds = Builds::new(root, &bugs, options, cores / at_a_time)?;
         if options.deep && !options.tests {
-            let is_unknown = |bug: &Bug| unknown.iter().any(|one| one.name == bug.name);
-            let numbered = (0..).zip(&bugs).filter(|(_, bug)| is_unknown(bug));
+            let numbered = unknown.into_iter().map(|bug| (bug.number(), bug));
             together::search(&builds, numbered.collect(), &mut report)?;
         } else {
             search_each(&builds, unknown, at_a_time, &mut report)?;
@@ -368,6 +392,14 @@ mod tests {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../vopr/bugs");
         let bugs = read_bugs(&folder).unwrap();
         assert!(bugs.iter().all(|bug| bug.hazard.starts_with('H') && bug.what.ends_with('.')));
+    }
+
+    #[test]
+    fn no_two_planted_bugs_share_a_switch() {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../vopr/bugs");
+        let bugs = read_bugs(&folder).unwrap();
+        let numbers: std::collections::BTreeSet<u32> = bugs.iter().map(Bug::number).collect();
+        assert_eq!(numbers.len(), bugs.len());
     }
 
     #[test]

@@ -17,8 +17,10 @@ use crate::cargo_output;
 use crate::repository::{self, Outcome};
 use crate::scratch_copy::ScratchCopy;
 
-/// The module that selects the active switches. Each crate under `core` gets a copy.
+/// The module that selects the active switches. Each crate with switches gets a copy.
 const PLANTED: &str = "planted.rs";
+/// The crates with switches besides those under `core`. The second compiles the sources of the third.
+const OTHER_CRATES: [&str; 3] = ["io-sim", "io-sim/crates/sdk", "sdk/rust"];
 /// The CPU time limit for the tests of one hazard, in case a bug makes one loop forever.
 const TESTS_SECONDS: u32 = 300;
 /// How many seeds may fail with other checkers before the search for an expected one ends. Which checker reports a
@@ -58,15 +60,16 @@ impl<'a> Builds<'a> {
         let (sources, others) = (BTreeMap::new(), BTreeMap::new());
         let mut builds =
             Self { root, options, jobs, copy, sources, others, programs: Vec::new(), single_copy };
-        for (number, bug) in (0..).zip(bugs) {
-            if let Err(why) = builds.plant(number, bug)? {
+        for bug in bugs {
+            if let Err(why) = builds.plant(bug.number(), bug)? {
                 builds.others.insert(bug.name.clone(), why);
             }
         }
         builds.build(bugs)?;
         for (name, why) in &builds.others {
-            if let NoSwitch::Alone(why) = why {
-                eprintln!("{name} needs its own build: {why}");
+            match why {
+                NoSwitch::Alone(why) => eprintln!("{name} needs its own build: {why}"),
+                NoSwitch::Broken(_) => eprintln!("{name} does not apply"),
             }
         }
         Ok(builds)
@@ -89,17 +92,15 @@ impl<'a> Builds<'a> {
             return Ok(Err(NoSwitch::Broken(why)));
         }
         for path in paths {
-            if !is_core(path) {
+            if !has_switches(path) {
                 self.forget(number);
-                return Ok(Err(NoSwitch::Alone(format!(
-                    "it changes {path}, but switches work only in the crates under core"
-                ))));
+                return Ok(Err(NoSwitch::Alone(format!("it changes {path}, whose crate has no switches"))));
             }
             if !self.sources.contains_key(path) {
-                let source = Source::parse(self.text(&self.root.join(path))?)?;
+                let source = Source::parse(self.text(self.root, path)?)?;
                 self.sources.insert(path.to_owned(), source);
             }
-            let patched = self.text(&scratch.join(path))?;
+            let patched = self.text(&scratch, path)?;
             let source = self.sources.get_mut(path).ok_or("the source was inserted above")?;
             if let Err(why) = source.add(number, &patched) {
                 self.forget(number);
@@ -113,10 +114,10 @@ impl<'a> Builds<'a> {
         self.sources.values_mut().for_each(|source| source.forget(number));
     }
 
-    /// A file's text, with assertions weakened under `--unasserted`.
-    fn text(&self, path: &Path) -> Outcome<String> {
-        let text = fs::read_to_string(path)?;
-        Ok(if self.options.unasserted { weakened(&text) } else { text })
+    /// A file's text, with core's assertions weakened under `--unasserted`.
+    fn text(&self, tree: &Path, path: &str) -> Outcome<String> {
+        let text = fs::read_to_string(tree.join(path))?;
+        Ok(if self.options.unasserted && is_core(path) { weakened(&text) } else { text })
     }
 
     /// Builds the switches. Drops those that fail to compile and tries again.
@@ -126,9 +127,9 @@ impl<'a> Builds<'a> {
         };
         self.copy.renew_except(self.root, &written)?;
         let paths = repository::files(self.root)?;
-        for path in paths.iter().filter(|path| is_core(path)) {
+        for path in paths.iter().filter(|path| has_switches(path)) {
             if !self.sources.contains_key(path) {
-                let text = self.text(&self.root.join(path))?;
+                let text = self.text(self.root, path)?;
                 self.copy.write(path, with_switches(path, text).as_bytes())?;
             }
         }
@@ -149,7 +150,8 @@ impl<'a> Builds<'a> {
                 return Ok(());
             }
             let refused = cargo_output::error_sites(&built.stdout, |file, byte| {
-                Some(files.get(file)?.bugs_at(byte).to_vec()).filter(|bugs| !bugs.is_empty())
+                let file = file.replace("io-sim/crates/sdk/src/sdk/", "sdk/rust/src/");
+                Some(files.get(file.as_str())?.bugs_at(byte).to_vec()).filter(|bugs| !bugs.is_empty())
             });
             if refused.is_empty() {
                 let why = [cargo_output::errors(&built.stdout).as_bytes(), &built.stderr].concat();
@@ -162,8 +164,8 @@ impl<'a> Builds<'a> {
             for number in refused.concat() {
                 self.forget(number);
                 let why = "it does not compile as a switch".to_owned();
-                let name = &bugs[usize::try_from(number)?].name;
-                self.others.insert(name.clone(), NoSwitch::Alone(why));
+                let bug = bugs.iter().find(|bug| bug.number() == number).ok_or("a switch has no bug")?;
+                self.others.insert(bug.name.clone(), NoSwitch::Alone(why));
             }
         }
         Err("the build still fails after dropping switches".into())
@@ -172,7 +174,7 @@ impl<'a> Builds<'a> {
     /// The module that selects the active switch. It omits bugs that are not switches, which would silently
     /// do nothing.
     fn planted(&self, bugs: &[Bug]) -> String {
-        let names = (0_u32..).zip(bugs.iter().map(|bug| bug.name.as_str()));
+        let names = bugs.iter().map(|bug| (bug.number(), bug.name.as_str()));
         let switches: Vec<(u32, &str)> = names.filter(|(_, name)| !self.others.contains_key(*name)).collect();
         format!("{}\nstatic SWITCHES: &[(u32, &str)] = &{switches:?};\n", include_str!("planted.rs"))
     }
@@ -200,7 +202,7 @@ impl<'a> Builds<'a> {
         }
         if self.options.unasserted {
             for path in repository::files(self.root)?.iter().filter(|path| is_core(path)) {
-                single_copy.write(path, self.text(&single_copy.tree.join(path))?.as_bytes())?;
+                single_copy.write(path, self.text(&single_copy.tree, path)?.as_bytes())?;
             }
         }
         let built = cargo(&single_copy, self.options).output()?;
@@ -321,14 +323,20 @@ impl<'a> Builds<'a> {
     }
 }
 
-/// For a source file of a crate under `core`, its path from that crate's `src`.
+/// For a source file of a crate with switches, its path from that crate's `src`.
 fn within_crate(path: &str) -> Option<&str> {
     let (package, file) = path.split_once("/src/")?;
-    ((package == "core" || package.starts_with("core/crates/")) && file.ends_with(".rs")).then_some(file)
+    let has_switches =
+        package == "core" || package.starts_with("core/crates/") || OTHER_CRATES.contains(&package);
+    (has_switches && file.ends_with(".rs")).then_some(file)
+}
+
+fn has_switches(path: &str) -> bool {
+    within_crate(path).is_some()
 }
 
 fn is_core(path: &str) -> bool {
-    within_crate(path).is_some()
+    has_switches(path) && path.starts_with("core/")
 }
 
 fn is_crate_root(path: &str) -> bool {
@@ -368,6 +376,7 @@ fn cargo(copy: &ScratchCopy, options: &Options) -> Command {
             cargo.args(["--config", &format!("profile.dev.package.tigerchat-{name}.debug-assertions=false")]);
         }
     }
+    cargo.args(options.profile.iter().flat_map(|profile| ["--profile", profile]));
     cargo.args(["--quiet", "--message-format", "json"]);
     cargo
 }
@@ -446,6 +455,7 @@ mod tests {
     #[test]
     fn every_crate_under_core_takes_switches() {
         assert!(is_core("core/src/io.rs") && is_core("core/crates/protocol/src/client/outbox.rs"));
+        assert!(has_switches("sdk/rust/src/client.rs") && !is_core("sdk/rust/src/client.rs"));
         assert!(!is_core("core/tests/main.rs") && !is_core("io-sim/crates/model/src/lib.rs"));
         assert!(with_switches("core/crates/matrix/src/lib.rs", String::new()).contains("mod planted"));
         assert_eq!(with_switches("core/src/io.rs", String::new()), "");

@@ -1,5 +1,5 @@
 //! The planted bugs that are active in this process, from `BUG=name` or `BUG=name,name`. This file is copied
-//! into each crate under `core` for the switch build.
+//! into each crate that has switches.
 
 extern crate std;
 
