@@ -142,6 +142,10 @@ impl Directory {
         self.forks_of(shard)
     }
 
+    pub(super) fn may_have_lost_changes(&self) -> bool {
+        self.continuity.recoveries.iter().any(Recorded::loses_changes)
+    }
+
     /// Tenant ids up to this one may have been given out by changes that a recovery of the directory has lost.
     #[must_use]
     pub fn doubtful_tenant_ids(&self) -> Option<u32> {
@@ -171,6 +175,12 @@ impl Directory {
     /// A shard's fork that has not been seen to serve yet.
     pub(super) fn pending_fork(&self, shard: ShardId) -> Option<ForkPlan> {
         self.last_fork(shard).filter(|plan| !self.is_established(shard, plan.first))
+    }
+
+    /// The replicas of a shard that its recoveries have left behind.
+    pub(super) fn abandoned_of(&self, shard: ShardId) -> impl Iterator<Item = &Placed> {
+        let own = self.continuity.recoveries.iter().filter(move |it| it.recovery.plan.fork.shard == shard);
+        own.flat_map(|it| &it.abandoned)
     }
 
     /// The replicas of a node that recoveries have left behind. Until a fork serves, another attempt may need them.

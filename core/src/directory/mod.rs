@@ -41,6 +41,7 @@ mod state;
 mod steward;
 #[cfg(test)]
 pub(crate) mod testing;
+mod unlisted;
 mod upgraded;
 
 pub use self::log::DirectoryLog;

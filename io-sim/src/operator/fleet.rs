@@ -63,7 +63,6 @@ impl World<'_> {
     /// Orders the recovery of the directory's own group, which continues `log`.
     pub(crate) fn order_directory(&mut self, recovery: &Recovery, log: DirectoryLog) {
         let host = Place::from(recovery.nodes[0].0);
-        self.cluster.operations.recovered_directory = Some(log.directory().clone());
         let answer = self.agent_mut(host).expect("it has answered").recover_directory(recovery, log);
         self.record(Record::Note(format!("the operator orders {recovery:?}: {answer:?}")));
         self.plan_turn(host, self.now);

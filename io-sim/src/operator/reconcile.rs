@@ -7,19 +7,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tigerchat_core::chat::lost::{ChangeSink, LostChange};
-use tigerchat_core::directory::{Directory, NodeId};
 use tigerchat_core::fork::reconcile::{Order, Planner, Verdict, Witness, read_lost};
 use tigerchat_core::offline::Stopped;
 use tigerchat_core::shard::lineage::{ForkPoint, Survivor};
-use tigerchat_core::types::{ReplicaId, ShardId};
+use tigerchat_core::types::ShardId;
 use tigerchat_core::wire::chat::MessageEvent;
 
 use super::console::Console;
 use crate::observe::record::Record;
 use crate::observe::tally::Tally;
 use crate::workload::restrictions::Moderation;
+use crate::world::World;
 use crate::world::network::Place;
-use crate::world::{SHARD, World};
 
 const PAUSE: Duration = Duration::from_millis(200);
 /// After this time, the operator skips the steps that wait for a global room's peer.
@@ -103,28 +102,6 @@ impl World<'_> {
         console.await_comparison();
         if let Some(moderation) = moderation {
             moderation.record(&mut console, &old_heads);
-        }
-        self.delete_unlisted_files();
-    }
-
-    /// Deletes the files that only lost versions of the directory have placed. No node does that by itself.
-    fn delete_unlisted_files(&mut self) {
-        let Some(recovered) = self.cluster.operations.recovered_directory.take() else { return };
-        let newest = self.cluster.seen.directory.clone();
-        for file in Vec::from_iter((0..self.nodes()).flat_map(|host| self.files_on(host))) {
-            let key = self.key_at(file);
-            let node = NodeId(self.host_of(file) as u16);
-            let is_listed = |directory: &Directory| {
-                directory.replicas_on(node).any(|(shard, it)| (shard.id, it.id) == key)
-            };
-            // A node formats this file before it knows of any directory.
-            let is_first = key == (SHARD, ReplicaId(node.0));
-
-            if !is_listed(&recovered) && !is_listed(&newest) && !is_first && !self.processes[file].is_up() {
-                self.record(Record::Note(format!("the operator deletes {key:?} on node {}", node.0)));
-                self.tally(Tally::Excused("unlisted-file"));
-                self.lost.lose(file);
-            }
         }
     }
 }

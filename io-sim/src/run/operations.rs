@@ -4,10 +4,8 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tigerchat_core::directory::Directory;
 use tigerchat_core::types::{Instant, TenantId};
 
 use crate::faults::cluster::Setup;
@@ -41,8 +39,6 @@ pub(crate) struct Operations {
     running: Vec<Operation>,
     /// The ids of the forks that the workloads know of.
     pub(super) announced_forks: BTreeSet<u128>,
-    /// The version from which the running operation has recovered the directory.
-    pub(crate) recovered_directory: Option<Arc<Directory>>,
 }
 
 /// The times of one step of an operation.

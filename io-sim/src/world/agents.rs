@@ -28,6 +28,7 @@ const DRAIN: Duration = Duration::from_millis(200);
 impl World<'_> {
     /// Starts the agent of a node whose process has just started, and the replica that it has without a directory.
     pub(super) fn start_agent(&mut self, host: Place, edge: EdgeId) {
+        let files = Vec::from_iter(self.files_on(host).into_iter().map(|file| self.key_at(file)));
         let (setup, machine, process) =
             (&self.cluster.setup, &mut self.cluster.machines[host], &mut self.processes[host]);
         let log = DirectoryLog::decode(&machine.cached).expect("the cached log is replaced atomically");
@@ -42,6 +43,7 @@ impl World<'_> {
             machine.agent.insert(Agent::new(config, log, process.pool.clone(), process.time(self.now)));
         agent.set_profile(setup.profile(host, self.now));
         agent.set_reached(machine.reached);
+        agent.set_files(&files);
         agent.set_disk(1 << 39, 1 << 40);
         self.record(Record::Note(format!("machine {host} starts")));
         if let Some(replica) = first {
@@ -168,6 +170,9 @@ impl World<'_> {
             Output::SetAside { shard, replica } => {
                 self.file_on(host, (shard, replica)).into_iter().for_each(|place| self.set_aside(place));
             }
+            Output::SetUnlistedAside { shard, replica } => {
+                self.file_on(host, (shard, replica)).into_iter().for_each(|it| self.set_unlisted_aside(it));
+            }
             Output::Stop { shard, replica, deletes } => {
                 let Some(place) = self.guest(host, (shard, replica)) else { return };
                 self.end_place(place, false);
@@ -192,17 +197,39 @@ impl World<'_> {
         self.lost.lose(place);
     }
 
+    /// `None` if no fork guards the file.
+    fn is_ahead_of_fork(&mut self, place: Place) -> Option<bool> {
+        let directory = self.agent(self.host_of(place)).expect("it runs").directory();
+        let forks = directory.forks_guarding_files(self.shard_at(place));
+        if forks.is_empty() {
+            return None;
+        }
+
+        let sealing = self.sealer_of(place);
+        let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
+        Some(
+            fork::is_ahead(&sealing, &mut |offset, into| disk.read_now(offset, into).is_ok(), &forks)
+                == Ok(true),
+        )
+    }
+
+    fn set_unlisted_aside(&mut self, place: Place) {
+        let key = self.key_at(place);
+        assert!(!self.processes[place].is_up(), "the file of the running replica {key:?} is set aside");
+        self.record(Record::Note(format!("the directory does not list {key:?}")));
+
+        if self.is_ahead_of_fork(place) == Some(false) {
+            self.cluster.settled_files.insert(place);
+        }
+        self.group_mut(key.0).places.retain(|other| *other != place);
+        self.set_aside(place);
+    }
+
     /// Deletes a stopped replica's file, or sets it aside if it is ahead of a fork.
     fn delete_file(&mut self, host: Place, place: Place) {
         let (shard, replica) = self.key_at(place);
-        let directory = self.agent(host).expect("it runs").directory();
-        let forks = directory.forks_guarding_files(shard);
-        if !forks.is_empty() {
-            let sealing = self.sealer_of(place);
-            let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
-            if fork::is_ahead(&sealing, &mut |offset, into| disk.read_now(offset, into).is_ok(), &forks)
-                == Ok(true)
-            {
+        if let Some(is_ahead) = self.is_ahead_of_fork(place) {
+            if is_ahead {
                 return self.set_aside(place);
             }
             if let Some(file) = self.stored_log(place) {

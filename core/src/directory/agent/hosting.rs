@@ -233,6 +233,7 @@ impl Agent {
         }
         self.set_abandoned_aside(me);
         for key in wanted {
+            self.inventory.files.insert(key);
             if !self.hosted.contains_key(&key) {
                 self.hosted.insert(key, Hosted::started(self.now));
                 self.start(key);

@@ -13,6 +13,7 @@ mod disks;
 mod extension;
 mod gossip;
 mod hosting;
+mod inventory;
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -27,6 +28,7 @@ use self::extension::Processes;
 pub use self::extension::Profile;
 use self::gossip::Gossip;
 use self::hosting::Hosted;
+use self::inventory::Inventory;
 use super::log::DirectoryLog;
 use super::state::{Directory, NodeEntry, NodeId, NodeState, Sizes};
 use super::steward::{Notice, Order};
@@ -80,6 +82,10 @@ pub enum Output {
     SetAside { shard: ShardId, replica: ReplicaId },
     /// A step of the balancer that was taken here, or a problem, for the log.
     Note { text: String, is_problem: bool },
+    /// Like [`Self::SetAside`], for a file that the directory does not list. The file may be from its shard's current
+    /// history, so it shows lost changes only if it is [ahead of a fork](crate::fork::is_ahead).
+    #[doc(hidden)]
+    SetUnlistedAside { shard: ShardId, replica: ReplicaId },
 }
 
 #[derive(Debug)]
@@ -101,6 +107,7 @@ pub struct Agent {
     gossip: Gossip,
     coordinator: Coordinator,
     continuity: Continuity,
+    inventory: Inventory,
     outputs: VecDeque<Output>,
 }
 
@@ -125,6 +132,7 @@ impl Agent {
             gossip: Gossip::new(now),
             coordinator: Coordinator::default(),
             continuity: Continuity::default(),
+            inventory: Inventory::default(),
             outputs: VecDeque::new(),
         };
         agent.announce();
@@ -226,6 +234,7 @@ impl Agent {
             }
         }
         if self.now >= self.deadline() {
+            self.set_unlisted_aside();
             self.supervise_replicas();
             self.send_heartbeats();
             self.coordinator.may_have_changed = true;

@@ -186,7 +186,7 @@ impl Directory {
         }
     }
 
-    fn spent_mirrors(&self, shard: ShardId) -> &[Placed] {
+    pub(super) fn spent_mirrors(&self, shard: ShardId) -> &[Placed] {
         self.regions.of(shard).map_or(&[], |it| &it.spent)
     }
 

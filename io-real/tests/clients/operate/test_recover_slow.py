@@ -94,7 +94,8 @@ def test_new_shards_and_tenants_do_not_adopt_the_data_of_those_that_the_director
         site.resume("abc")
         site.ctl("recover", "--from", tmp_path / "backup", "--yes")
         site.heals()
-        assert site.files("a", "shard-2-*")
+        (lost,) = wait_until("the lost shard's file is set aside", lambda: site.files("a", "shard-2-*.abandoned"))
+        site.reports(lost.name)
         assert "added shard 1001" in site.ctl("shard", "add")
         site.ctl("tenant", "create", "late", "--shards", 1)
         assert {row["tenant"]: row["id"] for row in site.rows("tenant", "list")} == {"default": 1, "late": 1001}

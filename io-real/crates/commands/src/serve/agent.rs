@@ -3,10 +3,10 @@
 use tigerchat_core::directory::agent::AgentConfig;
 use tigerchat_core::directory::{Directory, DirectoryLog, NodeId};
 use tigerchat_core::store::superblock::{ShardConfig, Superblock};
-use tigerchat_core::types::{Address, EdgeId, ReplicaId};
+use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId};
 use tigerchat_node::config::{Config, Overrides};
 use tigerchat_node::control::client::{fetch_directory, learn_replica_ids};
-use tigerchat_node::recovery::single_shard;
+use tigerchat_node::recovery::{files, single_shard};
 use tigerchat_node::{capacity, data_file};
 use tigerchat_runtime::error::Failure;
 use tigerchat_runtime::shard::SHARD;
@@ -86,6 +86,24 @@ pub(super) fn first_replica(config: &Config, log: &DirectoryLog) -> Option<Repli
     (!waits).then_some(replica)
 }
 
+/// The replicas whose files are in the data folder, without those that may be another node's.
+fn own_files(config: &Config, directory: &Directory) -> Vec<(ShardId, ReplicaId)> {
+    // Only one node can write the audit log that a data folder has by default.
+    let may_share_folder = config.values.is_given("audit.folder") || config.has_other_node_begun_here();
+
+    let mut own = Vec::new();
+    for (path, shard, id) in files::list(config) {
+        let replica = ReplicaId(id);
+        let has_own_name = path.file_name() == config.replica_file(shard, replica).file_name();
+        let is_placed = directory.host_of(Address::Replica { shard, replica }).is_some();
+        // The agent knows the replicas that are placed on this node.
+        if has_own_name && !(may_share_folder && is_placed) {
+            own.push((shard, replica));
+        }
+    }
+    own
+}
+
 /// `first` is the configuration of the replica that runs already.
 pub(super) fn plan(
     config: &Config,
@@ -110,6 +128,7 @@ pub(super) fn plan(
     let past = Past {
         reached: config.begun().map_or((0, 0), |begun| begun.directory),
         forks: single_shard::plans(&config.recoveries).iter().map(|plan| plan.fork).collect(),
+        files: own_files(config, log.directory()),
     };
     let store: Box<dyn Store> = Box::new(config.clone());
     AgentPlan {

@@ -23,7 +23,16 @@ pub struct Begun {
 
 impl Config {
     pub fn begun_file(&self) -> PathBuf {
-        self.values.folder().join(format!("{}.begun", self.node.name))
+        self.begun_file_of(&self.node.name)
+    }
+
+    fn begun_file_of(&self, node: &str) -> PathBuf {
+        self.values.folder().join(format!("{node}.begun"))
+    }
+
+    /// Whether another node has run from this configuration's folder.
+    pub fn has_other_node_begun_here(&self) -> bool {
+        self.nodes.iter().any(|it| it.name != self.node.name && self.begun_file_of(&it.name).exists())
     }
 
     pub fn begun(&self) -> Option<Begun> {

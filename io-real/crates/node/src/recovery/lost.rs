@@ -52,6 +52,10 @@ fn identity(path: &Path) -> io::Result<String> {
     ))
 }
 
+pub fn mark_settled(path: &Path) -> io::Result<()> {
+    disk::replace_file(&marker_of(path), identity(path)?.as_bytes())
+}
+
 pub(super) fn is_settled(path: &Path) -> bool {
     std::fs::read_to_string(marker_of(path)).is_ok_and(|text| identity(path).is_ok_and(|it| it == text))
 }
@@ -89,7 +93,7 @@ pub(crate) fn find(config: &Config, name: &str, is_region_lost: bool) -> Option<
 pub fn settle(config: &Config, name: &str) -> io::Result<()> {
     // A rejoin also settles the files that are to become mirrors.
     match find(config, name, true) {
-        Some(path) => disk::replace_file(&marker_of(&path), identity(&path)?.as_bytes()),
+        Some(path) => mark_settled(&path),
         None => config.forget_lost_directory(name),
     }
 }

@@ -13,7 +13,7 @@ use tigerchat_core::io::{Fatal, FileId};
 use tigerchat_core::node::Node;
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::shard::lineage::Fork;
-use tigerchat_core::types::{Instant, Now};
+use tigerchat_core::types::{Instant, Now, ReplicaId, ShardId};
 use tigerchat_node::metrics::Placement;
 use tigerchat_runtime::net::frame_decoder::Receiver;
 use tigerchat_runtime::net::peers::WAITING_MAX;
@@ -55,6 +55,8 @@ pub struct Past {
     pub reached: (u64, u64),
     /// The forks from before the cluster had a directory.
     pub forks: Vec<Fork>,
+    /// The replicas whose files are in its folder.
+    pub files: Vec<(ShardId, ReplicaId)>,
 }
 
 impl AgentPlan {
@@ -113,6 +115,7 @@ impl Hosting {
         let mut agent = Agent::new(config, log, pool, outside.now);
         agent.set_profile(profile);
         agent.set_reached(past.reached);
+        agent.set_files(&past.files);
         self.loops_max = loops;
         self.driver = Some(Driver {
             agent,
@@ -278,6 +281,10 @@ impl Hosting {
                 self.push(Task::Start(file, Box::new(start)));
             }
             Output::SetAside { shard, replica } => self.push(Task::SetAside(shard, replica)),
+            Output::SetUnlistedAside { shard, replica } => {
+                let forks = driver.agent.directory().forks_guarding_files(shard);
+                self.push(Task::SetUnlistedAside(shard, replica, forks));
+            }
             Output::Stop { shard, replica, deletes } => {
                 let forks = driver.agent.directory().forks_guarding_files(shard);
                 self.remove((shard, replica), node, outside);

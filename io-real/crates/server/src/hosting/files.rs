@@ -36,6 +36,7 @@ pub(super) enum Task {
     /// It is answered with [`Message::Opened`] or [`Message::Missing`].
     Start(FileId, Box<Start>),
     SetAside(ShardId, ReplicaId),
+    SetUnlistedAside(ShardId, ReplicaId, Vec<ForkPlan>),
     /// A file that may have the only copy of lost entries is set aside instead.
     Delete(ShardId, ReplicaId, Vec<ForkPlan>),
     /// It is answered with [`Message::Disk`].
@@ -153,6 +154,9 @@ impl Worker {
                 Task::SetAside(shard, replica) => {
                     recovery::files::set_aside(&self.store.path(shard, replica));
                 }
+                Task::SetUnlistedAside(shard, replica, forks) => {
+                    self.set_unlisted_aside(shard, replica, &forks)
+                }
                 Task::Delete(shard, replica, forks) => self.delete(shard, replica, &forks),
                 Task::Measure => self.measure(),
             }
@@ -240,6 +244,20 @@ impl Worker {
         let (expected, found) =
             (name(self.cluster, shard, replica), name(found.cluster, found.shard, found.replica));
         (expected != found).then(|| format!("expected {expected} in {}, found {found}", path.display()))
+    }
+
+    fn set_unlisted_aside(&self, shard: ShardId, replica: ReplicaId, forks: &[ForkPlan]) {
+        let path = &self.store.path(shard, replica);
+        if data_file::is_absent(path) {
+            return;
+        }
+
+        // `reconcile` would otherwise repeat the changes that the current history has made since its last fork.
+        let has_lost_nothing = !forks.is_empty() && matches!(self.store.is_ahead(path, forks), Ok(false));
+        if has_lost_nothing && let Err(error) = recovery::lost::mark_settled(path) {
+            return warn!(file = %path.display(), "cannot set a data file aside: {error}");
+        }
+        recovery::files::set_aside(path);
     }
 
     fn delete(&self, shard: ShardId, replica: ReplicaId, forks: &[ForkPlan]) {
