@@ -10,6 +10,7 @@ use super::codec::fields;
 use super::recovery::PROMOTED;
 use super::recovery::Recovery;
 use super::state::{Change, Directory, NodeId, NodeState, Placed};
+use crate::shard::fork_id::ForkRank;
 use crate::shard::lineage::{ForkPlan, Lineage};
 use crate::shard::map::DIRECTORY;
 use crate::types::{ReplicaId, ShardId};
@@ -73,6 +74,25 @@ impl Directory {
     #[must_use]
     pub fn lineage(&self) -> Lineage {
         self.plans().map(|plan| plan.fork).filter(|fork| fork.shard != DIRECTORY).collect()
+    }
+
+    pub(super) fn fork_rank(&self) -> ForkRank {
+        self.fork_rank_in(self.position().0)
+    }
+
+    /// The rank of this directory's forks, once it has this generation.
+    pub(super) fn fork_rank_in(&self, generation: u64) -> ForkRank {
+        ForkRank {
+            promotions: (generation / PROMOTED).try_into().unwrap_or(u8::MAX),
+            time: (generation % PROMOTED) as u32,
+            forks: self.lineage().forks().len().try_into().unwrap_or(u16::MAX),
+        }
+    }
+
+    /// The generation that a recovery of the directory at this time begins.
+    pub(super) fn next_generation(&self, unix_seconds: u64) -> u64 {
+        let generation = self.position().0;
+        generation / PROMOTED * PROMOTED + unix_seconds.max(generation % PROMOTED + 1)
     }
 
     /// A shard's forks, oldest first.
@@ -271,8 +291,8 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::directory::Observed;
-    use crate::directory::testing::cluster;
+    use crate::directory::testing::{cluster, founding};
+    use crate::directory::{DirectoryLog, ForkSource, Observed, RecoveryPlanner};
     use crate::shard::lineage::Survivor;
     use crate::types::ClusterId;
 
@@ -312,6 +332,30 @@ mod tests {
 
         let (_, fork) = directory.fork_points(ShardId(2))[0];
         assert!(!fork.has_kept(fork.op + 1, SECONDS * 1_000_000_000 + 1));
+    }
+
+    #[test]
+    fn a_map_precedes_exactly_the_planned_forks_that_it_lacks() {
+        let (mut directory, mut observed) = cluster(&["", "", ""], 2);
+        observed.nodes.values_mut().for_each(|node| node.report.replicas.clear());
+        let mut log = DirectoryLog::default();
+        log.append(1, &founding(&["", "", ""], 2).change().unwrap().encode());
+
+        let base = ClusterId(1);
+        let lost = [DIRECTORY, ShardId(1), ShardId(2)];
+        let mut planner = RecoveryPlanner::new(base, log, observed, &lost, ClusterId(9), 1_000).unwrap();
+        for shard in &lost[1..] {
+            planner.add(*shard, ClusterId(9), ForkSource::Empty).unwrap();
+        }
+        let orders = planner.finish().unwrap();
+        let ids = [0, 1].map(|at| orders.shards[at].plan.fork.id);
+
+        let mut lacking = Vec::new();
+        for recovery in orders.directory.into_iter().chain(orders.shards) {
+            directory.apply(&recovery.into_change()).unwrap();
+            lacking.push(ids.map(|id| directory.shard_map().fork_rank.precedes(base, id)));
+        }
+        assert_eq!(lacking, [[true, true], [false, true], [false, false]]);
     }
 
     #[test]

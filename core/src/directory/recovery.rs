@@ -174,12 +174,11 @@ impl Recovery {
             plan.tail = survivor.tail;
         }
 
-        let (promotions, time) = (directory.position().0 / PROMOTED, directory.position().0 % PROMOTED);
         let generation = if shard == DIRECTORY {
-            promotions * PROMOTED + unix_seconds.max(time + 1)
+            directory.next_generation(unix_seconds)
         } else {
             // It tells kept entries from new ones, so it must not be in the future.
-            unix_seconds.max(time)
+            unix_seconds.max(directory.position().0 % PROMOTED)
         };
         Ok(Self { plan, nodes, generation })
     }

@@ -34,6 +34,8 @@ pub struct RecoveryOrders {
 
 #[derive(Debug)]
 pub struct RecoveryPlanner {
+    /// The id in the configuration.
+    cluster: ClusterId,
     original: DirectoryLog,
     /// The log with the orders so far.
     planned: DirectoryLog,
@@ -51,6 +53,7 @@ pub struct RecoveryPlanner {
 impl RecoveryPlanner {
     /// Begins the plan for the `lost` shards, among which may be the directory. `id` must be random.
     pub fn new(
+        cluster: ClusterId,
         log: DirectoryLog,
         mut observed: Observed,
         lost: &[ShardId],
@@ -92,6 +95,7 @@ impl RecoveryPlanner {
 
         let directory_fork = lost.contains(&DIRECTORY).then_some(id);
         Ok(Self {
+            cluster,
             original: log,
             planned,
             observed,
@@ -128,6 +132,13 @@ impl RecoveryPlanner {
             ForkSource::Upload(survivor) => (host, survivor),
             ForkSource::Empty => (host, &nothing),
         };
+
+        // The directory's own recovery is planned last, but takes effect first.
+        let generation = match self.directory_fork {
+            Some(_) => self.directory().next_generation(self.unix_seconds),
+            None => self.directory().position().0,
+        };
+        let id = self.directory().fork_rank_in(generation).next_id(self.cluster, id);
 
         let mut recovery =
             Recovery::plan(self.directory(), &self.observed, (shard, id), first, self.unix_seconds)?;

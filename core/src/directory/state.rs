@@ -489,6 +489,7 @@ impl Directory {
                 .filter(|(_, ids)| !ids.is_empty())
                 .collect_map(),
             splits: self.splitting.done.clone(),
+            fork_rank: self.fork_rank(),
             is_restored: self.has_restored_shards(),
             is_standby: false,
             is_migrating: self.exists() && !self.spreads && !self.is_complete,

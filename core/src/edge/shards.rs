@@ -264,17 +264,24 @@ impl Shards {
         tenant: TenantId,
         seen: ClusterId,
     ) -> Result<Option<Forks>, Refusal> {
-        let forks = env.lineage().since(env.config.cluster, seen);
+        if let Some(forks) = env.lineage().since(env.config.cluster, seen) {
+            return Ok(Some(forks));
+        }
+
+        let rank = env.routing.map().map(|map| map.fork_rank).unwrap_or_default();
+        if rank.precedes(env.config.cluster, seen) {
+            let cause = "the edge has yet to learn of the recovery or promotion with this cluster id";
+            return Err(Refusal::because(ErrorCode::Behind, cause));
+        }
+
+        // A fork has no rank if version 0.1.2 has made it, or if the cluster has no directory.
         let is_silent =
             |shard: &Upstream| !shard.session.has_answered(env.now.mono, env.timeouts.primary_silent);
-        // The id may be that of a fork which another edge has learned first.
-        if forks.is_none()
-            && env.routing.shards_of(tenant).iter().filter_map(|id| self.upstream(*id)).any(is_silent)
-        {
+        if env.routing.shards_of(tenant).iter().filter_map(|id| self.upstream(*id)).any(is_silent) {
             let cause = "the edge does not know this cluster id, and cannot reach a shard";
             return Err(Refusal::because(ErrorCode::Behind, cause));
         }
-        Ok(forks)
+        Ok(None)
     }
 
     /// The check that a position in one of a shard's rooms needs, if any.

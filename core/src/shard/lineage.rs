@@ -235,7 +235,7 @@ pub struct Fork {
     pub shard: ShardId,
     /// The last op that is certainly the same before and after the fork. Some later ones may have been kept too.
     pub op: u64,
-    /// The cluster id that clients see from this fork on. It is random.
+    /// The cluster id that clients see from this fork on. No other fork has it.
     pub id: ClusterId,
 }
 

@@ -6,6 +6,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::fork_id::ForkRank;
 use super::splits::Splits;
 use crate::types::{ReplicaId, ShardId, TenantId};
 use crate::wire::entry::Digest;
@@ -66,6 +67,7 @@ pub struct ShardMap {
     pub replicas: BTreeMap<ShardId, Vec<ReplicaId>>,
     pub(crate) mirrors: BTreeMap<ShardId, Vec<ReplicaId>>,
     pub(crate) splits: Splits,
+    pub(crate) fork_rank: ForkRank,
     /// The shards began as those of a backup, each from a moment of its own.
     pub(crate) is_restored: bool,
     /// The edge is in the standby region, and so sends no webhooks.

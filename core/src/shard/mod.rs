@@ -1,6 +1,7 @@
 //! The description of a shard that storage, replication and edges share: members, quorums and limits.
 
 pub(crate) mod batching;
+pub(crate) mod fork_id;
 pub mod limits;
 pub mod lineage;
 pub mod map;

@@ -7,6 +7,7 @@ use tigerchat_core::io::{CloseCode, Transport};
 use tigerchat_core::shard::lineage::Fork;
 use tigerchat_core::shard::map::ShardMap;
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId, TenantId};
+use tigerchat_core::wire::entry::Digest;
 
 use super::changes::Consumer;
 use super::{harness, harness_with, team};
@@ -93,17 +94,6 @@ fn h53_a_fork_ends_connections_and_an_earlier_id_is_told_its_op() {
 }
 
 #[test]
-fn an_edge_that_has_just_learned_of_a_fork_does_not_take_an_unknown_id_for_another_cluster() {
-    let mut harness = harness();
-    team(&mut harness);
-    announce(&mut harness, ShardId(2), 0);
-    assert_eq!(connect(&mut harness, 2, ClusterId(7))["error"]["name"], "behind");
-
-    harness.pass(1_500);
-    assert_eq!(connect(&mut harness, 3, ClusterId(7))["error"]["name"], "cluster_replaced");
-}
-
-#[test]
 fn h53_each_position_resumes_or_is_told_the_first_retracted_entry() {
     for written in 0..5 {
         let mut harness = harness();
@@ -186,6 +176,32 @@ fn an_edge_that_may_have_missed_a_fork_does_not_deny_its_id() {
     (0..3).for_each(|at| harness.cluster.crash(at));
     harness.pass(1_500);
     assert_eq!(connect(&mut harness, 1, FORKED)["error"]["name"], "behind");
+}
+
+/// The id of a cluster's first fork, in the form that `docs/internals/vsr/forks.md` gives.
+fn first_fork_of(cluster: ClusterId) -> ClusterId {
+    let mut id = [9, 9, 9, 9, 9, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0];
+    let checksum = Digest::of(&[&cluster.0.to_be_bytes()[..], &id[..12]].concat());
+    id[12..].copy_from_slice(&checksum.0[..4]);
+    ClusterId(u128::from_be_bytes(id))
+}
+
+#[test]
+fn h53_an_edge_whose_shards_answer_is_behind_a_later_fork_until_it_learns_of_it() {
+    let mut harness = harness();
+    let (mut ada, _) = team(&mut harness);
+    let later = first_fork_of(CLUSTER);
+    let mut position = publish(&mut harness, &mut ada, "x");
+    position["cluster"] = hex(later).into();
+
+    assert_eq!(connect(&mut harness, 2, later)["error"]["name"], "behind");
+    assert_eq!(resume(&mut harness, &mut ada, &position, "chain"), "behind");
+    let foreign = first_fork_of(ClusterId(CLUSTER.0 + 1));
+    assert_eq!(connect(&mut harness, 3, foreign)["error"]["name"], "cluster_replaced");
+
+    let now = harness.cluster.now;
+    harness.edge(0).set_lineage(now, [Fork::new(ShardId(2), 0, later)].into_iter().collect());
+    assert_eq!(connect(&mut harness, 4, later)["connect"]["recoveries"], 1);
 }
 
 #[test]

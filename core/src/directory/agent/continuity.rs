@@ -200,6 +200,17 @@ impl Agent {
         }
     }
 
+    /// Gives the fork of a promotion its id. The balancer does not know the cluster, and has chosen only the random part.
+    pub(super) fn with_fork_id(&self, mut change: Change) -> Change {
+        if let Change::Recover { recovery } | Change::RecoverWithTail { recovery, .. } = &mut change
+            && recovery.plan.fork.shard != DIRECTORY
+        {
+            let fork = &mut recovery.plan.fork;
+            fork.id = self.directory().fork_rank().next_id(self.config.cluster, fork.id);
+        }
+        change
+    }
+
     /// The coordinator's next record of a beginning.
     pub(super) fn record_beginning(&self, observed: &Observed) -> Option<Step> {
         let directory = Some(self.directory()).filter(|directory| directory.is_extended())?;

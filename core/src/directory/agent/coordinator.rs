@@ -250,7 +250,7 @@ impl Agent {
 
     fn take(&mut self, Step { action, reason }: Step) {
         let taken = match action {
-            Action::Change(change) => self.propose(&change).map(drop),
+            Action::Change(change) => self.propose(&self.with_fork_id(change)).map(drop),
             Action::Transfer(transfers) => {
                 transfers.iter().for_each(|transfer| self.order(transfer));
                 Ok(())

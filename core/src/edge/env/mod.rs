@@ -73,7 +73,6 @@ pub(crate) struct Env {
     pub(crate) request_latency: Histogram,
     pub(crate) refusals: [u64; REGISTRY.len()],
     lineage: Lineage,
-    lineage_changed_at: Option<Instant>,
     aligns_ticks: bool,
 }
 
@@ -103,7 +102,6 @@ impl Env {
             request_latency: Histogram::default(),
             refusals: [0; REGISTRY.len()],
             lineage: Lineage::default(),
-            lineage_changed_at: None,
             aligns_ticks: false,
         }
     }
@@ -132,15 +130,8 @@ impl Env {
         &self.lineage
     }
 
-    /// Whether further forks may be on their way. A node that catches up with the directory learns them one by one.
-    pub(crate) fn is_learning_forks(&self) -> bool {
-        const NEXT_FORK_WITHIN: Duration = Duration::from_secs(1);
-        self.lineage_changed_at.is_some_and(|at| self.now.mono.since(at) < NEXT_FORK_WITHIN)
-    }
-
     pub(crate) fn set_lineage(&mut self, lineage: Lineage) {
         self.lineage = lineage;
-        self.lineage_changed_at = Some(self.now.mono);
         self.encoder = Encoder::new(self.cluster());
     }
 

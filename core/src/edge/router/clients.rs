@@ -81,11 +81,7 @@ impl Edge {
         // cursors would skip messages, and its floor would block its reads (H53).
         if let Some(seen) = login.cluster.filter(|seen| *seen != self.env.cluster()) {
             let tenant = self.authenticate(login.token.as_bytes())?.tenant;
-            let forks = self.shards.forks_since(&self.env, tenant, seen)?;
-            if forks.is_none() && self.env.is_learning_forks() {
-                return Err(Refusal::because(ErrorCode::Behind, "this edge is still learning of a recovery"));
-            }
-            self.send_replaced(to.connection, to.id, forks);
+            self.send_replaced(to.connection, to.id, self.shards.forks_since(&self.env, tenant, seen)?);
             return Ok(());
         }
         if !self.connections[&to.connection].may_log_in(self.env.config.demo) {

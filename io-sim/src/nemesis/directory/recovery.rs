@@ -190,7 +190,14 @@ impl World<'_> {
     ) -> Result<RecoveryOrders, Refusal> {
         let directory = log.directory().clone();
         let now_s = self.operator_time().as_secs();
-        let mut planner = RecoveryPlanner::new(log, self.survey(kept), lost, new_fork_id(random), now_s)?;
+        let mut planner = RecoveryPlanner::new(
+            self.config.cluster,
+            log,
+            self.survey(kept),
+            lost,
+            new_fork_id(random),
+            now_s,
+        )?;
         for &shard in lost.iter().filter(|shard| **shard != DIRECTORY) {
             if self.gives_up(&directory, shard) {
                 planner.add(shard, new_fork_id(random), ForkSource::Empty)?;

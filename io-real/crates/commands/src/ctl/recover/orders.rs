@@ -51,7 +51,7 @@ pub(super) fn planner(
         return Ok(None);
     }
     let observed = reported(fleet.directory(), nodes);
-    RecoveryPlanner::new(fleet.log().clone(), observed, lost, new_id(), unix_seconds())
+    RecoveryPlanner::new(fleet.config.cluster, fleet.log().clone(), observed, lost, new_id(), unix_seconds())
         .map(Some)
         .map_err(refused)
 }
