@@ -95,20 +95,13 @@ impl Histories {
     }
 
     pub(crate) fn on_notice(&mut self, notice: Notice) {
-        let Notice::Forked(fork) = notice else { return };
-        if fork.cause != Operation::Restore {
-            return;
-        }
-
         // A restore announces the directory first.
-        if fork.shard == DIRECTORY {
+        if matches!(notice, Notice::Forked(fork) if fork.cause == Operation::Restore && fork.shard == DIRECTORY)
+        {
             self.restores += 1;
             self.unforked = self.number_of(Beginning::Restore(self.restores));
             self.forked.clear();
         }
-
-        // The backup's ops count as committed before a quorum of the new replicas has started.
-        self.extend(self.current(fork.shard), vec![None; fork.op as usize]);
     }
 
     pub(crate) fn executed(&self, history: History) -> &[Option<Trace>] {
