@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use io_sim::observe::global::GlobalEvent;
 use io_sim::observe::history::clients::{ClientEvent, ModelEvent};
+use io_sim::observe::tally::audited_kinds;
 use tigerchat_core::edge::Edge;
 use tigerchat_core::errors::{ErrorCode, REGISTRY};
 
@@ -14,6 +16,8 @@ use crate::swarm::saved::{Counts, counted};
 const JUDGED_FROM: usize = 1_000;
 /// The same for the errors in `SELDOM`.
 const SELDOM_FROM: usize = 30_000;
+/// The swarm size from which each kind of state must have been audited after an operation.
+const AUDITED_FROM: usize = 10_000;
 /// `line` is an event in the line protocol.
 const PUSHES: [&str; 11] = [
     "event",
@@ -33,51 +37,51 @@ const CLIENT_CODES: Range<u32> = 10_000..16_000;
 /// The errors that fewer than about 1 % of seeds reach.
 const SELDOM: &[ErrorCode] = &[
     ErrorCode::TooManyRooms,
+    ErrorCode::TooManySubscriptions,
+    ErrorCode::TooManyDevices,
     ErrorCode::TooManyErasures,
+    ErrorCode::MessageLimit,
+    ErrorCode::CursorExpired,
     ErrorCode::SignalTooLarge,
-    ErrorCode::RoomImmutable,
     ErrorCode::RoomChanged,
     ErrorCode::PositionRetracted,
     ErrorCode::WrongShard,
+    ErrorCode::GoingAway,
+    ErrorCode::TenantUnplaced,
+    ErrorCode::ClockUncertain,
+    ErrorCode::OutcomeUnknown,
+    ErrorCode::NotHome,
+    ErrorCode::RegionDetached,
+    ErrorCode::StampAhead,
+    ErrorCode::ImportMisplaced,
 ];
 /// The errors that a swarm need not reach. Every other one in the registry must occur.
 const EXCEPTIONS: &[ErrorCode] = &[
-    // Only the IO layer gives these: HTTP routes, signatures, and the check of clocks between nodes.
+    // Only the IO layer causes these: HTTP routes and signatures.
     ErrorCode::RouteUnknown,
     ErrorCode::MethodNotAllowed,
     ErrorCode::UpgradeRequired,
     ErrorCode::RequestInvalid,
     ErrorCode::RequestTimeout,
     ErrorCode::SigningKeyPending,
-    ErrorCode::ClockUncertain,
-    // These need a bug, an earlier binary or an operator.
+    // No client's command causes these. They need a bug or an operator, or end at the edge.
     ErrorCode::Internal,
     ErrorCode::KindUnknown,
     ErrorCode::ContentTypeInvalid,
     ErrorCode::NoLeader,
     ErrorCode::TooManyPolicies,
-    // The model's clients meet no drain, and leave at a fork before they are sent away.
-    ErrorCode::GoingAway,
-    // This needs a fork in a room that retention has shortened.
-    ErrorCode::PositionDiverged,
-    // Runs seldom or never reach these limits.
-    ErrorCode::TooManySubscriptions,
-    ErrorCode::TooManyConnections,
     ErrorCode::TooManyPresent,
+    // Only the tables of earlier shard releases have these limits.
     ErrorCode::TooManyThreads,
     ErrorCode::TooManyMembers,
     ErrorCode::TooManyAnnotations,
     ErrorCode::TooManyRevocations,
+    // These take thousands of calls or connections.
     ErrorCode::TooManyBlocks,
-    ErrorCode::TooManyDevices,
-    ErrorCode::MessageLimit,
-    ErrorCode::CursorExpired,
-    // This needs a directory that changes during a call.
-    ErrorCode::TenantUnplaced,
-    // These need an outage or a clock error that no size of swarm is known to guarantee.
-    ErrorCode::OutcomeUnknown,
-    ErrorCode::KeyFromFuture,
-    // These need a second cluster.
+    ErrorCode::TooManyConnections,
+];
+/// The errors that need a second cluster. The clients and relays of global runs get them.
+const OF_REGIONS: &[ErrorCode] = &[
     ErrorCode::NotHome,
     ErrorCode::RegionDetached,
     ErrorCode::StampAhead,
@@ -107,14 +111,17 @@ impl ModelCoverage {
         let errors = REGISTRY.iter().filter_map(|entry| ErrorCode::from_code(entry.code));
         let errors =
             errors.filter(|error| CLIENT_CODES.contains(&error.code()) && !EXCEPTIONS.contains(error));
-        Self(methods.chain(pushes).chain(errors.map(name_of)).collect())
+        Self(methods.chain(pushes).chain(errors.map(name_of)).chain(audited_kinds()).collect())
     }
 
-    /// The temporary errors of other users count too, because only they cause overload.
+    /// The temporary errors of other users count too, because only they cause overload. So do the errors between regions.
     pub(crate) fn observe(&mut self, event: &ClientEvent) {
         match event {
             ClientEvent::Model(ModelEvent::Covered(covered)) => self.0.extend(covered.iter().cloned()),
             ClientEvent::Deferred { error, .. } => drop(self.0.insert(name_of(*error))),
+            ClientEvent::Global(_, GlobalEvent::Refused { error, .. }) => {
+                self.0.extend(OF_REGIONS.iter().filter(|it| it.entry().name == error).map(|it| name_of(*it)));
+            }
             _ => {}
         }
     }
@@ -127,6 +134,7 @@ impl ModelCoverage {
     pub(crate) fn missing(&self, seeds: usize) -> Vec<String> {
         let mut wanted = if seeds >= JUDGED_FROM { Self::complete() } else { Self::default() };
         wanted.0.retain(|name| seeds >= SELDOM_FROM || SELDOM.iter().all(|error| name_of(*error) != *name));
+        wanted.0.retain(|name| seeds >= AUDITED_FROM || !name.starts_with("audit."));
         wanted
             .0
             .difference(&self.0)
@@ -149,6 +157,13 @@ impl Counts for ModelCoverage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_kind_of_state_that_no_audit_has_met_fails_a_large_swarm() {
+        let mut coverage = ModelCoverage::complete();
+        assert!(coverage.0.remove("audit.ban"));
+        assert_eq!([AUDITED_FROM - 1, AUDITED_FROM].map(|seeds| coverage.missing(seeds).len()), [0, 1]);
+    }
 
     #[test]
     fn a_rare_error_fails_only_the_largest_swarms() {

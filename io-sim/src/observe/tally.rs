@@ -1,6 +1,8 @@
 //! What a run reports for the coverage of a swarm: the features that it used, its operations, and what it excused.
 
 use tigerchat_core::types::TenantId;
+#[doc(hidden)]
+pub use tigerchat_model::audited_kinds;
 
 use crate::faults::mix::Operation;
 use crate::observe::history::clients::ClientEvent;

@@ -54,6 +54,8 @@ const WITH_REGIONS: Ppm = 200_000;
 const BINARY: Ppm = 300_000;
 /// The share of runs with a small key table in which one client overfills it.
 const FLOODS: Ppm = 600_000;
+/// The share of runs with one shard in which the model fills the table of rooms at the end.
+const FLOODS_ROOMS: Ppm = 60_000;
 /// The share of runs that delete a user at the end, and of those that try to during the faults.
 const DELETES: Ppm = 300_000;
 /// The kind of the query for a user's data, and the chance that its edge crashes with one of its next requests.
@@ -89,6 +91,8 @@ pub(crate) struct ApiClients {
     /// The commands that each replica had executed when its tables were last inspected.
     inspected: BTreeMap<Place, u64>,
     gap: Gap,
+    /// It has yet to fill the table of rooms.
+    floods_rooms: bool,
     /// The clients of each workload that speak Protobuf.
     binary: Vec<usize>,
     /// Each user's percentage of the tables, or zero.
@@ -203,6 +207,7 @@ impl ApiClients {
             binary: setup.typed,
             quota: 0,
             has_regions: random.chance(WITH_REGIONS),
+            floods_rooms: !in_cluster && random.chance(FLOODS_ROOMS),
             firsts: Default::default(),
             fewest_voters: usize::MAX,
             migrates,
@@ -224,7 +229,9 @@ impl ApiClients {
     }
 
     pub(crate) fn are_done(&self) -> bool {
-        self.workloads.iter().all(Workload::has_made_calls) && !matches!(self.gap, Gap::Until(_))
+        self.workloads.iter().all(Workload::has_made_calls)
+            && !matches!(self.gap, Gap::Until(_))
+            && !self.floods_rooms
     }
 
     /// A user's workload, and its index there.
@@ -317,6 +324,7 @@ impl World<'_> {
         }
 
         self.follow_phases();
+        self.flood_rooms();
         let awaits_rules = match self.report_rules() {
             Release::Unknown => !self.healed,
             release => release == Release::Earlier,

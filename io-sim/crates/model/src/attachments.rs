@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::call::{Call, When};
 use crate::json::Members as _;
@@ -22,6 +22,13 @@ pub struct AttachmentRules {
     pub tenant_bytes: u64,
     pub user_bytes: u64,
     pub unused: Duration,
+}
+
+impl AttachmentRules {
+    /// The fields of an `upload` of the greatest size, without its room.
+    pub(crate) fn largest_upload(self) -> Value {
+        json!({"size": self.size, "sha256": "1".repeat(64), "content_type": "image/png"})
+    }
 }
 
 #[derive(Clone, Debug)]

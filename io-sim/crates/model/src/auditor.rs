@@ -244,6 +244,9 @@ impl Auditor {
         require!(outcome.is_err() || !call.login.token.is_expired_at(when.earliest), "its token had expired");
         if !refusals.is_certain() {
             check_connection(call, subscription.is_some(), when, &mut refusals);
+            let is_full =
+                setup.subscriptions_max.is_some_and(|most| stream.subscriptions.len() as u64 >= most);
+            refusals.when(call.method == "subscribe" && is_full, "too_many_subscriptions");
         }
         if refusals.is_certain()
             || ["ping", "status", "whoami", "refresh", "unsubscribe"].contains(&call.method)

@@ -11,7 +11,7 @@ use crate::state::{Entry, HANDSHAKE, MEMBER, Room};
 use crate::{Verdict, require};
 
 pub(crate) const DEVICE_WRITES: [&str; 3] = ["device_set", "device_remove", "key_package_claim"];
-const DEVICES_MAX: usize = 10;
+pub(crate) const DEVICES_MAX: usize = 10;
 const PACKAGES_MAX: usize = 32;
 
 /// The sequence of a room's latest fence.

@@ -3,7 +3,8 @@
 //! Invariant: methods and members come from the method table. One that has no values here stops the run, so a new
 //! one cannot go untested.
 
-mod attachments;
+mod aims;
+pub(crate) mod attachments;
 mod changes;
 mod deletions;
 mod encryption;
@@ -12,6 +13,7 @@ mod focus;
 mod global;
 mod methods;
 mod mistakes;
+mod openings;
 mod people;
 mod rooms;
 mod tokens;
@@ -21,13 +23,14 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
+use self::aims::{Aim, FIELD_TRIES};
 use self::focus::Focus;
 use self::mistakes::foreign_member;
 use crate::auditor::{Auditor, SIGNAL_MAX};
 use crate::call::{Call, Login};
 use crate::shards::Floors;
 use crate::state::{Room, State};
-use crate::{Setup, request};
+use crate::{Method, Setup, request};
 
 const USERS: [&str; 5] = ["ada", "bob", "cy", "dee", "eve"];
 const ROOMS: [&str; 4] = ["api.a", "api.a", "api.b", "api.c"];
@@ -71,6 +74,7 @@ pub(crate) struct Generator {
     early_calls: Option<u32>,
     label: u64,
     focus: Focus,
+    aims: Vec<Aim>,
 }
 
 /// What a call is chosen for.
@@ -128,6 +132,7 @@ impl Generator {
             early_calls: None,
             label,
             focus: Focus::default(),
+            aims: Vec::new(),
         }
     }
 
@@ -191,7 +196,8 @@ impl Generator {
         }
 
         // Most random calls would be refused, and would build no state.
-        let mut call = self.new_call(context, floors.clone());
+        let aimed = self.aimed_call(context, &floors);
+        let mut call = aimed.unwrap_or_else(|| self.new_call(context, floors.clone()));
         while is_futile(context, &call) && self.percent(CHOSEN_AGAIN) {
             call = self.new_call(context, floors.clone());
         }
@@ -202,9 +208,21 @@ impl Generator {
     }
 
     fn new_call(&mut self, context: Context<'_>, floors: Floors) -> Call {
-        let Context { client, login, .. } = context;
         let room = self.room(context);
-        let (method, names) = self.method(context, &room);
+        let method = self.method(context, &room);
+        self.fill_call(context, floors, method, &room, None)
+    }
+
+    /// Chooses the fields of a call, if possible with the `wanted` one.
+    fn fill_call(
+        &mut self,
+        context: Context<'_>,
+        floors: Floors,
+        (method, names): Method,
+        room: &str,
+        wanted: Option<&str>,
+    ) -> Call {
+        let Context { client, login, .. } = context;
         let acts = if login.is_admin() { self.percent(40) } else { self.percent(1) };
         let acts = acts
             && !["ping", "status"].contains(&method)
@@ -212,12 +230,18 @@ impl Generator {
         let (login, acting, members) = (login.clone(), acts.then(|| self.user()), json!({}));
         let mut call = Call { client, login, acting, method, members, floors, ..Call::default() };
         for name in names {
-            let value =
-                if *name == "room" { Some(json!(room)) } else { self.member(context, &mut call, name) };
+            let value = match *name {
+                "room" => Some(json!(room)),
+                "key" if wanted == Some("idempotency_key") => None,
+                _ if wanted == Some(*name) => {
+                    (0..FIELD_TRIES).find_map(|_| self.member(context, &mut call, name))
+                }
+                _ => self.member(context, &mut call, name),
+            };
             value.into_iter().for_each(|value| call.members[name] = value);
         }
         self.adapt_to_regions(context, &mut call);
-        attachments::describe(context.state().rooms.get(&room).map(|it| &**it), &mut call);
+        attachments::describe(context.state().rooms.get(room).map(|it| &**it), &mut call);
         let is_typed = context.is_typed();
         if let Some((name, value)) = foreign_member(method).filter(|_| !is_typed && self.percent(3)) {
             call.members[name] = value;

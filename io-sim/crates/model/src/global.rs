@@ -9,12 +9,11 @@ use crate::call::Call;
 use crate::json::{self, Members as _};
 use crate::refusals::Refusals;
 use crate::request::SETTINGS;
-use crate::state::{Entry, Room, plain_emoji};
+use crate::state::{Entry, Room};
 use crate::{Setup, Verdict, require};
 
 pub(crate) const RELAY_METHODS: [&str; 3] = ["export", "import", "confirm"];
 const NAMES_MAX: usize = 12 * 1024;
-const REACTIONS_MAX: usize = 24;
 const INVALID: &str = "region_invalid";
 
 /// The regions of a cluster or of a room.
@@ -82,14 +81,6 @@ pub(crate) fn check_request(call: &Call, setup: &Setup, refusals: &mut Refusals)
     // Only a peer can make a valid batch or position.
     refusals.when(call.gives("batch"), "batch_invalid");
     refusals.when(call.gives("to") && (call.gives("after") || call.gives("position")), "malformed");
-}
-
-/// The reactions that a user may add to a message.
-pub(crate) fn check_reaction(room: &Room, call: &Call, refusals: &mut Refusals) {
-    let Some(regions) = room.regions.as_ref().filter(|_| !call.is_set("remove")) else { return };
-    let own = Vec::from_iter(room.emojis_of(call.user(), call.members.number("seq")));
-    let is_full = own.len() >= REACTIONS_MAX / (regions.peers.len() + 1);
-    refusals.when(is_full && !own.contains(&&*plain_emoji(call.text("emoji"))), "message_limit");
 }
 
 pub(crate) fn check_update(room: &Room, call: &Call, refusals: &mut Refusals) {

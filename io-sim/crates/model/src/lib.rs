@@ -55,6 +55,8 @@ pub use self::attachments::AttachmentRules;
 #[doc(hidden)]
 pub use self::forks::{Fork, repeats::Repeat};
 #[doc(hidden)]
+pub use self::probes::inventory::audited_kinds;
+#[doc(hidden)]
 pub use self::shards::splits::Split;
 #[doc(hidden)]
 pub use self::tables::Table;
@@ -123,6 +125,8 @@ pub struct Setup {
     has_full_revocations: bool,
     /// The last op that may be of release 3.
     release_3_through: u64,
+    /// The limit of one connection that the logins have announced.
+    subscriptions_max: Option<u64>,
     /// As the logins have announced them.
     regions: Option<global::Regions>,
     /// The tenant's splits since its last fork.

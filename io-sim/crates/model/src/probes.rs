@@ -2,6 +2,10 @@
 //!
 //! Invariant: a probe carries no expected answer. It is judged like any other call, by the state of its own round.
 
+mod continuations;
+pub(crate) mod departure;
+pub(crate) mod inventory;
+
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
@@ -10,7 +14,7 @@ use crate::auditor::Auditor;
 use crate::call::{Call, When};
 use crate::forks::Loss;
 use crate::forks::uncompared::Uncompared;
-use crate::generator::Generator;
+use crate::generator::{Generator, attachments};
 use crate::json::Members as _;
 use crate::state::{MESSAGE, Role, Room, State, UsedKey};
 use crate::{Setup, encryption, writes};
@@ -19,12 +23,18 @@ use crate::{Setup, encryption, writes};
 const KEYS_MAX: usize = 8;
 const CURSORS_MAX: usize = 3;
 const RESTRICTIONS_MAX: usize = 8;
+/// Stands for the value of a field until [`complete`] takes it from the state.
+pub(crate) const CURRENT: &str = "(current)";
 
 #[derive(Clone, Debug)]
 pub(crate) enum Probe {
     Call(Box<Call>),
     /// A read that resolves uncompared blocks or devices. Any other call that depends on them is left out.
     Resolve(Box<Call>),
+    /// A call that [`departure::Departure`] judges.
+    Departure(Box<Call>),
+    /// The end of an audit, with the kinds of state from before the operation.
+    Audited(Vec<String>),
     /// A login with a revoked token, which was issued at this time in Unix milliseconds.
     Login {
         subject: String,
@@ -32,20 +42,49 @@ pub(crate) enum Probe {
     },
 }
 
-fn call(method: &'static str, members: Value) -> Call {
+pub(crate) fn call(method: &'static str, members: Value) -> Call {
     Call { method, members, ..Call::default() }
 }
 
-fn call_as(user: &str, method: &'static str, members: Value) -> Call {
+pub(crate) fn call_as(user: &str, method: &'static str, members: Value) -> Call {
     Call { acting: Some(user.into()), ..call(method, members) }
 }
 
-fn probes(calls: Vec<Call>) -> impl Iterator<Item = Probe> {
+pub(crate) fn probes(calls: Vec<Call>) -> impl Iterator<Item = Probe> {
     calls.into_iter().map(|call| Probe::Call(call.into()))
 }
 
+/// Replaces each [`CURRENT`] in a call. Returns `None` if the scene has no such value.
+pub(crate) fn complete(auditor: &Auditor, mut call: Call) -> Option<Call> {
+    let room = auditor.shards.latest().rooms.get(call.room()).map(|room| &**room);
+    let adds_files = call.members["attachments"] == CURRENT;
+
+    for (name, value) in call.members.as_object_mut()?.iter_mut().filter(|(_, it)| **it == CURRENT) {
+        *value = match name.as_str() {
+            "after" => {
+                json!(auditor.consumers.last().filter(|it| it.prefix.is_empty() && !it.is_global)?.cursor)
+            }
+            "epoch" => room?.epoch.into(),
+            "expect_seq" => room?.head().into(),
+            "basis" => encryption::basis(room?).into(),
+            "seq" | "parent" => room?.entries.iter().rfind(|it| it.kind == MESSAGE)?.seq.into(),
+            "attachments" => {
+                let unused = room?.uploads.iter().filter(|(_, it)| it.seq == 0).take(2);
+                let ids = Vec::from_iter(unused.map(|(id, _)| id));
+                (!ids.is_empty()).then(|| json!(ids))?
+            }
+            other => unreachable!("the field {other} has no current value"),
+        };
+    }
+
+    if adds_files {
+        attachments::describe(room, &mut call);
+    }
+    Some(call)
+}
+
 /// At most this many of the items, in a random order.
-fn sample<T>(generator: &mut Generator, mut items: Vec<T>, most: usize) -> Vec<T> {
+pub(crate) fn sample<T>(generator: &mut Generator, mut items: Vec<T>, most: usize) -> Vec<T> {
     let count = items.len().min(most);
     (0..count).map(|_| items.swap_remove(generator.below(items.len() as u64) as usize)).collect()
 }
@@ -63,6 +102,9 @@ pub(crate) fn audit(setup: &Setup, auditor: &Auditor, generator: &mut Generator)
     let losses = || auditor.losses.iter().filter(|loss| !loss.is_audited);
     let mut calls = Vec::new();
 
+    if let Some(export) = &auditor.export {
+        calls.push(call("user_export", json!({"user": export.user, "after": export.cursor})));
+    }
     calls.extend(state.rooms.iter().flat_map(|(name, room)| read_room(name, room)));
     calls.extend(
         state.deleted.iter().map(|(name, epoch)| call("history", json!({"room": name, "epoch": epoch}))),
@@ -76,17 +118,23 @@ pub(crate) fn audit(setup: &Setup, auditor: &Auditor, generator: &mut Generator)
         calls.push(call("changes", members));
     }
     calls.push(call("changes", json!({"after": "start"})));
+    if setup.regions.is_some() {
+        calls.push(call("changes", json!({"after": "start", "global": true})));
+    }
 
     calls.extend(state.rooms.iter().flat_map(|(name, room)| try_forbidden(state, name, room)));
     calls.extend(try_blocked(state));
 
     // A kept key must get its first result, and a lost one must be executed again.
     let kept_keys = state.keys.iter().filter(|used| can_repeat(setup, state, used));
-    calls.extend(sample(generator, kept_keys.collect(), KEYS_MAX).into_iter().map(|used| repeat(used)));
+    calls.extend(sample(generator, kept_keys.collect(), KEYS_MAX).into_iter().map(|used| repeat(&used.call)));
     for loss in losses() {
         let lost_keys = &loss.last().keys[loss.kept().keys.len()..];
-        calls.extend(lost_keys.iter().find(|used| used.call.method == "publish").map(|used| repeat(used)));
+        calls.extend(
+            lost_keys.iter().find(|used| used.call.method == "publish").map(|used| repeat(&used.call)),
+        );
     }
+    calls.extend(continuations::choose(setup, state, generator));
 
     let logins = state.revoked.iter().map(|(user, before)| Probe::Login {
         subject: if user.is_empty() { "anyone".into() } else { user.clone() },
@@ -107,6 +155,16 @@ fn read_room(name: &str, room: &Room) -> Vec<Call> {
     }
     for (id, _) in room.uploads.iter().filter(|(_, upload)| upload.seq > 0) {
         calls.push(call("download", json!({"room": name, "attachment": id})));
+    }
+
+    if let Some(regions) = &room.regions {
+        calls.push(call("history", json!({"room": name, "order": "merged"})));
+        calls.extend(regions.peers.keys().map(|peer| call("export", json!({"room": name, "to": peer}))));
+    }
+
+    // Only a user's own `room_info` has `first_joined`.
+    if let Some((user, _)) = room.members().find(|(_, it)| room.is_encrypted && it.joined.is_some()) {
+        calls.push(call_as(user, "room_info", json!({"room": name})));
     }
     calls
 }
@@ -201,9 +259,9 @@ fn can_repeat(setup: &Setup, state: &State, used: &UsedKey) -> bool {
 }
 
 /// A write again, under its key and as its user.
-fn repeat(used: &UsedKey) -> Call {
-    let acting = (!used.call.is_admin()).then(|| used.call.user().into());
-    Call { acting, ..call(used.call.method, used.call.members.clone()) }
+fn repeat(write: &Call) -> Call {
+    let acting = (!write.is_admin()).then(|| write.user().into());
+    Call { acting, ..call(write.method, write.members.clone()) }
 }
 
 /// The reads that resolve all uncompared blocks and devices.

@@ -64,6 +64,9 @@ pub(crate) fn judge_subscription(state: &State, call: &Call, outcome: &Result<Va
     if let Some(seq) = after {
         refusals.when(seq > room.head(), "position_ahead");
         room.check_retained(seq + 1, "position_gone", &mut refusals);
+
+        let chain = room.entry(seq).and_then(|entry| entry.chain.as_deref());
+        refusals.when(since["chain"].as_str().is_some_and(|given| chain != Some(given)), "position_diverged");
     }
     let Some(result) = refusals.judge(outcome)? else { return Ok(()) };
     let first = check_extent(room, result)?;

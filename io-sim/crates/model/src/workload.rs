@@ -6,6 +6,7 @@
 mod deletion;
 mod doubts;
 mod forks;
+mod openings;
 mod pace;
 mod remarks;
 mod script;
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 
 use self::doubts::Doubt;
 use self::forks::Forks;
+use self::openings::Openings;
 use self::pace::Pace;
 pub use self::pace::Release;
 pub use self::remarks::Remark;
@@ -136,6 +138,7 @@ pub struct Workload {
     doubts: Vec<Doubt>,
     forks: Forks,
     script: Script,
+    openings: Openings,
     remarks: Vec<Remark>,
     /// The marked texts that earlier scenes have erased.
     erased_texts: Vec<String>,
@@ -194,6 +197,7 @@ impl Workload {
             doubts: Vec::new(),
             forks: Forks::default(),
             script: Script::default(),
+            openings: Openings::default(),
             remarks: Vec::new(),
             erased_texts: Vec::new(),
             has_lost_tenant: false,
@@ -260,6 +264,7 @@ impl Workload {
                 && !awaits_expiry()
                 && !deletes
                 && !self.script.is_pending()
+                && self.openings.probes.is_empty()
                 && self.were_all_served())
     }
 
@@ -500,6 +505,7 @@ impl Workload {
     fn on_closed(&mut self, index: usize, now: u64, error: Option<String>) {
         let client = &mut self.clients[index];
         client.link = Link::Closed { until: now + BACKOFF / 4 };
+        self.openings.note_closed(index);
         self.seen.push(Seen::Closed(index, client.login.clone(), error));
         match &client.attempt {
             Some(attempt) if !attempt.call.is_write() => client.attempt = None,
@@ -537,6 +543,7 @@ impl Workload {
         self.erased_texts = self.erased_texts().map(str::to_owned).collect();
         self.doubts.clear();
         self.script.cancel();
+        self.openings.note_closed(BACKEND);
         self.forks.repeat = None;
 
         self.scene += 1;
@@ -579,6 +586,7 @@ impl Workload {
             (Some(id), _) if client.attempt.as_ref().is_some_and(|it| it.sent == Ok(id)) => {
                 self.on_answer(index, frame, now);
             }
+            (Some(id), _) if self.openings.awaits(id) => self.on_departure_answer(frame, now),
             (Some(id), _) => panic!("client {index} has no command {id} in flight: {frame}"),
         }
     }
@@ -598,6 +606,7 @@ impl Workload {
         let client = &mut self.clients[index];
         client.is_early = is_early;
         self.setup.regions = Regions::of_session(session).or(self.setup.regions.take());
+        self.setup.subscriptions_max = json::number(&session["limits"]["rooms"]);
         client.body_max = session["limits"].number("body") as usize;
         client.frame_max = session["limits"].number("frame") as usize;
         client.offset = session.number("server_time") as i64 - (now / MILLISECOND) as i64;

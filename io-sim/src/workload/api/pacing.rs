@@ -148,7 +148,10 @@ impl World<'_> {
     pub(crate) fn pace_model(&mut self, notice: Notice) {
         let Some(api) = &mut self.users.api else { return };
         let horizon = match notice {
-            Notice::Begun(_) => DURING_OPERATION,
+            Notice::Begun(_) => {
+                api.workloads.iter_mut().for_each(Workload::note_operation);
+                DURING_OPERATION
+            }
             Notice::Forked(_) => {
                 api.workloads.iter_mut().for_each(Workload::forget_earlier_erasures);
                 DURING_OPERATION
@@ -163,6 +166,22 @@ impl World<'_> {
         api.workloads.iter_mut().for_each(|it| it.set_calls_left(it.calls_left().max(least)));
         api.spread_calls(0, horizon);
         api.postpone_deletion(!matches!(notice, Notice::Begun(_)));
+    }
+
+    /// Lets the model fill the table of rooms, once no other client needs a new room.
+    pub(super) fn flood_rooms(&mut self) {
+        if !self.healed || !self.api().floods_rooms {
+            return;
+        }
+
+        // The pending flood itself keeps the users from being done.
+        self.api().floods_rooms = false;
+        if !self.users.are_done() {
+            self.api().floods_rooms = true;
+        } else if self.api().has_rules && self.users.webhooks.is_none() && self.users.greed.is_none() {
+            let size = self.config.limits.rooms;
+            self.api().workloads[0].flood_rooms(size);
+        }
     }
 
     /// Adapts the calls to the run's progress.

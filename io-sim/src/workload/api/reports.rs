@@ -114,6 +114,7 @@ impl World<'_> {
                         .into_iter()
                         .for_each(|it| self.tally(Tally::Used(tenant, it)));
                 }
+                Remark::SawDeletion => self.tally(Tally::Used(tenant, Feature::UserDeletion)),
                 Remark::Refused => refusals += 1,
                 Remark::Excused(exception) => self.tally(Tally::Excused(exception)),
             }

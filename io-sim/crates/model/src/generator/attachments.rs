@@ -54,7 +54,7 @@ impl Generator {
 }
 
 /// Describes a message's attachments in its body, as the SDKs do.
-pub(super) fn describe(room: Option<&Room>, call: &mut Call) {
+pub(crate) fn describe(room: Option<&Room>, call: &mut Call) {
     let size = |id: &str| room.and_then(|room| room.uploads.get(id)).map(|it| it.size);
     let files: Vec<Value> = call.names("attachments").map(|id| json!({"id": id, "size": size(id)})).collect();
     if !files.is_empty() {

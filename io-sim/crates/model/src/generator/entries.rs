@@ -32,6 +32,13 @@ impl Generator {
         time.map(|time| (time + self.below(2)).to_string().into())
     }
 
+    /// A position with its chain value, or with a wrong one.
+    fn chained_position(&mut self, room: &Room) -> Option<Value> {
+        let entry = room.entry(self.seq(room))?;
+        let chain = if self.percent(60) { entry.chain.clone()? } else { "1".repeat(64) };
+        entry.chain.is_some().then(|| json!({"epoch": room.epoch, "seq": entry.seq, "chain": chain}))
+    }
+
     /// The members that name entries, or choose among them.
     pub(super) fn of_entries(
         &mut self,
@@ -60,6 +67,7 @@ impl Generator {
             "current" => self.percent(60).then(|| self.percent(90).into()),
             "emoji" => Some(self.pick(&EMOJIS).into()),
             "remove" => self.percent(35).then(|| self.percent(90).into()),
+            "since" if context.setup.focuses && self.percent(15) => self.chained_position(room),
             "since" => self.percent(50).then(|| {
                 match context.auditor.positions.get(&(call.client, call.room().into())) {
                     Some((epoch, seq)) => json!({"epoch": epoch, "seq": seq}),
@@ -68,7 +76,7 @@ impl Generator {
             }),
             "last" => self.percent(if call.gives("since") { 3 } else { 60 }).then(|| self.below(4).into()),
             "immutable" if context.may_expire(room) && self.percent(60) => Some(true.into()),
-            "presence" => self.percent(20).then(|| self.pick(&["users", "counts"]).into()),
+            "presence" => self.percent(40).then(|| self.pick(&["users", "counts"]).into()),
             _ => self.of_rooms(room, call, name),
         }
     }

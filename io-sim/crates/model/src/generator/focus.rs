@@ -127,6 +127,9 @@ pub(super) fn retention_factor(room: &Room, method: &str) -> Option<u64> {
 impl Generator {
     /// Chooses one or two topics, two further methods, and one or two rooms.
     pub(crate) fn choose_focus(&mut self, setup: &Setup) {
+        if setup.focuses {
+            self.list_aims(setup);
+        }
         if !setup.focuses || !self.percent(FOCUSED) {
             return;
         }

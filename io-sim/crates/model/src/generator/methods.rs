@@ -10,7 +10,7 @@ use crate::people::reports::REPORTS;
 use crate::state::Room;
 
 /// The id of a direct room that does not exist.
-const UNKNOWN_DIRECT: &str = "@00000000000000000000000000000000";
+pub(super) const UNKNOWN_DIRECT: &str = "@00000000000000000000000000000000";
 /// The methods that a request of its own cannot have.
 const OF_CONNECTIONS: [&str; 6] = ["refresh", "ping", "status", "subscribe", "unsubscribe", "signal"];
 
@@ -35,6 +35,55 @@ fn weight(method: &str) -> u64 {
     }
 }
 
+/// The factor of a method's weight for this client and room. It is zero if the client must not call the method.
+pub(super) fn factor(context: Context<'_>, room: &str, method: &str) -> u64 {
+    let state = context.state();
+    let is_subscribed = || context.subscriptions().iter().any(|it| *it == room);
+    let is_missing = || !state.rooms.contains_key(room) && !room.starts_with('@');
+    let is_global = || state.rooms.get(room).is_some_and(|it| it.regions.is_some());
+    let has_unused =
+        |room: &Rc<Room>| room.uploads.values().any(|it| it.seq == 0 && it.owner == context.login.user());
+
+    match method {
+        name if context.is_stateless() && OF_CONNECTIONS.contains(&name) => 0,
+        // A write that is cut off by the expiry could end the scene.
+        name if context.login.token.is_short() && WRITES.contains(&name) => 0,
+        "refresh" if context.login.token.is_short() => 80,
+        // A new token must be dated after the revocation, which needs a clock.
+        "revoke" if context.setup.skew.is_none() => 0,
+        "revoke" if context.setup.has_full_revocations => 0,
+        "revoke" if context.login.is_admin() => 60,
+        // One that succeeds is planned apart.
+        "user_delete" if context.login.is_admin() => 0,
+        "user_export" if context.login.is_admin() && context.auditor.export.is_some() => 600,
+        "user_export" if context.login.is_admin() => 100,
+        "user_export" | "user_delete" | "user_deletion" => 2,
+        "export" if context.login.is_admin() && is_global() => 300,
+        name if RELAY_METHODS.contains(&name) => {
+            if context.login.is_admin() {
+                30
+            } else {
+                1
+            }
+        }
+        "room_delete" if context.login.is_admin() => 20,
+        "changes" if context.login.is_admin() => 700,
+        "room_create" | "room_open" if is_missing() => 500,
+        "upload" if context.setup.attachments.is_some() => 180,
+        "download" if state.rooms.get(room).is_some_and(|it| !it.uploads.is_empty()) => 90,
+        "upload" | "download" => 3,
+        "publish" if context.floods() => 150,
+        "publish" if state.rooms.get(room).is_some_and(has_unused) => 40,
+        "room_update" if state.rooms.get(room).is_some_and(|room| context.may_expire(room)) => 400,
+        // Few rooms are global, and only a server token detaches their peers.
+        "room_update" if context.login.is_admin() && is_global() => 400,
+        "handshake" if state.rooms.get(room).is_some_and(|it| it.is_encrypted) => 70,
+        "subscribe" if is_subscribed() => 1,
+        "signal" if !is_subscribed() => 1,
+        name => state.rooms.get(room).and_then(|it| focus::retention_factor(it, name)).unwrap_or(10),
+    }
+}
+
 impl Generator {
     pub(super) fn room(&mut self, context: Context<'_>) -> String {
         let direct = self.pick_any(context.state().direct_ids.values());
@@ -53,51 +102,8 @@ impl Generator {
     }
 
     pub(super) fn method(&mut self, context: Context<'_>, room: &str) -> Method {
-        let (state, is_subscribed) = (context.state(), context.subscriptions().iter().any(|it| *it == room));
-        let is_missing = !state.rooms.contains_key(room) && !room.starts_with('@');
-        let is_global = state.rooms.get(room).is_some_and(|it| it.regions.is_some());
-        let has_unused =
-            |room: &Rc<Room>| room.uploads.values().any(|it| it.seq == 0 && it.owner == context.login.user());
         let rows = context.setup.methods.iter().map(|row| {
-            let factor = match row.0 {
-                name if context.is_stateless() && OF_CONNECTIONS.contains(&name) => 0,
-                // A write that is cut off by the expiry could end the scene.
-                name if context.login.token.is_short() && WRITES.contains(&name) => 0,
-                "refresh" if context.login.token.is_short() => 80,
-                // A new token must be dated after the revocation, which needs a clock.
-                "revoke" if context.setup.skew.is_none() => 0,
-                "revoke" if context.setup.has_full_revocations => 0,
-                "revoke" if context.login.is_admin() => 60,
-                // One that succeeds is planned apart.
-                "user_delete" if context.login.is_admin() => 0,
-                "user_export" if context.login.is_admin() && context.auditor.export.is_some() => 600,
-                "user_export" if context.login.is_admin() => 100,
-                "user_export" | "user_delete" | "user_deletion" => 2,
-                "export" if context.login.is_admin() && is_global => 300,
-                name if RELAY_METHODS.contains(&name) => {
-                    if context.login.is_admin() {
-                        30
-                    } else {
-                        1
-                    }
-                }
-                "room_delete" if context.login.is_admin() => 20,
-                "changes" if context.login.is_admin() => 700,
-                "room_create" | "room_open" if is_missing => 500,
-                "upload" if context.setup.attachments.is_some() => 180,
-                "download" if state.rooms.get(room).is_some_and(|it| !it.uploads.is_empty()) => 90,
-                "upload" | "download" => 3,
-                "publish" if context.floods() => 150,
-                "publish" if state.rooms.get(room).is_some_and(has_unused) => 40,
-                "room_update" if state.rooms.get(room).is_some_and(|room| context.may_expire(room)) => 400,
-                // Few rooms are global, and only a server token detaches their peers.
-                "room_update" if context.login.is_admin() && is_global => 400,
-                "handshake" if state.rooms.get(room).is_some_and(|it| it.is_encrypted) => 70,
-                "subscribe" if is_subscribed => 1,
-                "signal" if !is_subscribed => 1,
-                name => state.rooms.get(room).and_then(|it| focus::retention_factor(it, name)).unwrap_or(10),
-            };
-            (*row, self.focus.weight(context.setup, row.0, weight(row.0)) * factor)
+            (*row, self.focus.weight(context.setup, row.0, weight(row.0)) * factor(context, room, row.0))
         });
         let rows: Vec<(Method, u64)> = rows.collect();
         let mut left = self.below(rows.iter().map(|(_, weight)| weight).sum());

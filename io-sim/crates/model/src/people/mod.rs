@@ -49,6 +49,10 @@ impl People {
         self.profiles.keys().chain(self.blocks.keys()).map(String::as_str)
     }
 
+    pub(crate) fn has_profiles(&self) -> bool {
+        !self.profiles.is_empty()
+    }
+
     fn has_blocked(&self, blocker: &str, user: &str) -> bool {
         self.block_changes(blocker, user) % 2 == 1
     }

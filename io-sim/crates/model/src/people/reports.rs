@@ -18,7 +18,7 @@ const POSITION: [&str; 4] = ["epoch", "seq", "op", "time"];
 
 #[derive(Debug)]
 pub(crate) struct Report {
-    pub(super) call: Call,
+    pub(crate) call: Call,
     pub(super) result: Value,
     /// The reported entry, and the epoch of its room.
     entry: Entry,

@@ -13,6 +13,8 @@ use crate::json::Members as _;
 pub enum Remark {
     /// A call of this method has rightly succeeded.
     Succeeded(&'static str),
+    /// The deletion of the user outside the scenes has been ordered, or found again.
+    SawDeletion,
     /// A call has rightly been refused.
     Refused,
     /// Something was accepted under the exception of this name.
@@ -55,6 +57,7 @@ impl Workload {
                     names(&call.members).into_iter().chain(call.new_token.as_ref().map(|_| "token".into()));
                 self.covered.extend(members.map(|name| format!("{}.{name}", call.method)));
                 self.covered.insert(call.method.into());
+                self.generator.note_success(call);
                 self.remarks.push(Remark::Succeeded(call.method));
             }
             Seen::Answered(_, Answer { outcome: Err(error), .. }) => {

@@ -10,7 +10,8 @@ use super::{Attempt, BACKEND, BACKOFF, CALLERS, Link, Release, Workload};
 use crate::auditor::Seen;
 use crate::call::{Answer, Call};
 use crate::json;
-use crate::probes::{self, Probe};
+use crate::probes::departure::Departure;
+use crate::probes::{self, Probe, inventory};
 use crate::{Verdict, require};
 
 /// The failures of one read after which the backend tries another connection.
@@ -43,12 +44,16 @@ impl Script {
         *self = Self { serial: self.serial, ..Self::default() };
     }
 
-    fn advance(&mut self) {
+    pub(super) fn renew_login(&mut self) {
+        self.has_login = false;
+    }
+
+    pub(super) fn advance(&mut self) {
         self.probes.pop_front();
         self.tries = 0;
     }
 
-    fn prepend(&mut self, probes: Vec<Probe>) {
+    pub(super) fn prepend(&mut self, probes: Vec<Probe>) {
         self.probes = probes.into_iter().chain(self.probes.drain(..)).collect();
         self.tries = 0;
         self.has_login = false;
@@ -65,10 +70,15 @@ impl Script {
 /// The call for the page that follows a result.
 fn next_page(call: &Call, page: &Value) -> Option<Call> {
     let (name, value) = match call.method {
-        "history" if page["older"] == true && !call.gives("thread") => {
+        "history"
+            if page["older"] == true && !["thread", "from", "since_time"].iter().any(|it| call.gives(it)) =>
+        {
             ("before", &json::items(&page["messages"]).first()?["seq"])
         }
         "changes" | "user_export" if page["more"] == true => ("after", &page["cursor"]),
+        "users" | "devices" if page["more"] == true => {
+            ("users", &call.names("users").skip(json::items(&page["users"]).len()).collect::<Value>())
+        }
         _ => return None,
     };
 
@@ -129,13 +139,13 @@ impl Workload {
             self.script.cancel();
         }
 
-        self.plan_probes()?;
-        while matches!(self.script.probes.front(), Some(Probe::Call(it)) if self.auditor.uncompared.concern(it) || self.disturbs_doubts(it))
-        {
-            self.script.advance();
+        if self.awaits_departure(now) {
+            return Ok(true);
         }
+        self.plan_opening();
+        self.plan_probes()?;
 
-        let Some(probe) = self.script.probes.front().cloned() else { return Ok(false) };
+        let Some(probe) = self.next_probe() else { return Ok(false) };
         if !matches!(self.clients[BACKEND].link, Link::Ready) {
             return Ok(true);
         }
@@ -144,12 +154,46 @@ impl Workload {
             && self.script.tries < TRIES_PER_CONNECTION;
         match probe {
             Probe::Call(call) | Probe::Resolve(call) if is_usable => self.send_probe(*call, now),
+            Probe::Departure(call) if is_usable => self.send_departure(*call, now),
             _ => {
                 self.script.tries = 0;
                 self.hang_up(BACKEND, now, None);
             }
         }
         Ok(true)
+    }
+
+    /// Drops the probes that need no connection or cannot be made now, and returns the first other one.
+    fn next_probe(&mut self) -> Option<Probe> {
+        loop {
+            if self.script.probes.is_empty() {
+                self.script.probes.push_back(self.openings.probes.pop_front()?);
+            }
+
+            match self.script.probes[0].clone() {
+                Probe::Audited(kinds) => self.covered.extend(kinds),
+                Probe::Call(call) => {
+                    let is_allowed =
+                        |it: &Call| !self.auditor.uncompared.concern(it) && !self.disturbs_doubts(it);
+                    if let Some(call) = probes::complete(&self.auditor, *call).filter(is_allowed) {
+                        return Some(Probe::Call(call.into()));
+                    }
+                }
+                other => return Some(other),
+            }
+            self.script.advance();
+        }
+    }
+
+    fn plan_audit(&mut self) -> Vec<Probe> {
+        let reads = self.openings.departure.iter().flat_map(Departure::reads);
+        let mut audit = Vec::from_iter(reads.map(|call| Probe::Departure(call.into())));
+        audit.extend(probes::audit(&self.setup, &self.auditor, &mut self.generator));
+
+        let mut kinds = inventory::present_kinds(&self.auditor);
+        kinds.retain(|kind| self.openings.earlier_kinds.contains(kind));
+        audit.push(Probe::Audited(kinds));
+        audit
     }
 
     fn plan_probes(&mut self) -> Verdict {
@@ -160,7 +204,8 @@ impl Workload {
 
             // It covers what is left of an earlier audit.
             self.script.probes.clear();
-            self.script.prepend(probes::audit(&self.setup, &self.auditor, &mut self.generator));
+            let audit = self.plan_audit();
+            self.script.prepend(audit);
             self.auditor.losses.iter_mut().for_each(|loss| loss.is_audited = true);
             self.script.is_audit_due = false;
             self.script.wants_restart = true;
@@ -195,8 +240,11 @@ impl Workload {
 
     /// Gives the prober a token with all rights, or the revoked one that it is to try.
     pub(super) fn choose_probe_login(&mut self, index: usize, now: u64) {
-        if index != BACKEND || self.script.probes.is_empty() || self.clients[index].attempt.is_some() {
+        if index != BACKEND || self.clients[index].attempt.is_some() {
             return;
+        }
+        if self.script.probes.is_empty() {
+            return self.script.renew_login();
         }
 
         let mut login = self.login(index, now);

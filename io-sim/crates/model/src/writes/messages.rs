@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::Content;
+use crate::attachments;
 use crate::call::{Call, When};
 use crate::json::Members as _;
 use crate::people::People;
@@ -10,7 +11,11 @@ use crate::refusals::Refusals;
 use crate::state::{
     EDIT, ERASURE, Entry, HANDSHAKE, Hidden, MESSAGE, REACTION, Role, Room, SECOND, SETTINGS, plain_emoji,
 };
-use crate::{attachments, global};
+
+/// The reactions that a user may add to a message.
+pub(crate) const REACTIONS_MAX: usize = 16;
+/// The limit that the regions of a global room divide among them.
+const GLOBAL_REACTIONS_MAX: usize = 24;
 
 pub(super) fn check_publish(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
     room.check_writer(call, when, refusals);
@@ -67,11 +72,18 @@ pub(super) fn check_annotation(room: &Room, call: &Call, when: When, refusals: &
     refusals.when(call.method == "edit" && room.settings.is_immutable, "room_immutable");
     let Some(entry) = target(room, call, refusals) else { return };
     if call.method == "react" {
-        global::check_reaction(room, call, refusals);
+        check_reaction(room, call, refusals);
     }
     refusals.when(entry.kind != MESSAGE, "not_erasable");
     refusals.when(room.erased.contains(&entry.seq), "message_erased");
     refusals.when(call.method == "edit" && entry.author != call.user(), "forbidden");
+}
+
+fn check_reaction(room: &Room, call: &Call, refusals: &mut Refusals) {
+    let most = room.regions.as_ref().map_or(REACTIONS_MAX, |it| GLOBAL_REACTIONS_MAX / (it.peers.len() + 1));
+    let own = Vec::from_iter(room.emojis_of(call.user(), call.members.number("seq")));
+    let adds = !call.is_set("remove") && !own.contains(&&*plain_emoji(call.text("emoji")));
+    refusals.when(adds && own.len() >= most, "message_limit");
 }
 
 pub(super) fn edit(call: &Call) -> Option<Content> {

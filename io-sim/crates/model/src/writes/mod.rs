@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-pub(crate) use self::messages::{erase, target};
+pub(crate) use self::messages::{REACTIONS_MAX, erase, target};
 use crate::call::{Answer, Call, When};
 use crate::encryption::{self, DEVICE_WRITES};
 use crate::forks::repeats::OPERATOR;
