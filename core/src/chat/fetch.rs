@@ -131,6 +131,7 @@ impl Chat {
         // Only keys without a time are kept on disk.
         let Some(keyed) = keyed.filter(|keyed| keyed.key.is_opaque()) else { return Ok(source.check()?) };
 
+        self.fetch_refused_reply(&mut source, &keyed, guard.as_ref());
         let used = self.evicted(&mut source, &keyed);
         source.check()?;
         used.map_or(Ok(()), |used| self.fetch_digest(&used, &keyed, blocks))

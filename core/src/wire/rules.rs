@@ -99,6 +99,8 @@ pub(crate) struct Rules {
     pub(crate) repairs: bool,
     /// A full file still takes the directory's first entry and the ranges of buckets, so that it can be split.
     pub(crate) placement_uses_reserve: bool,
+    /// A reply that was refused for its parent's kind is also refused from an edge that has not read the parent.
+    pub(crate) remembers_refused_replies: bool,
 }
 
 /// The rules by release. A command carries a reference to them, which is cheaper to copy than the fields.
@@ -151,6 +153,7 @@ impl Rules {
             recorded_stores: release >= 4,
             repairs: release >= 4,
             placement_uses_reserve: release >= 4,
+            remembers_refused_replies: release >= 4,
         }
     }
 }

@@ -65,3 +65,21 @@ fn a_reply_from_before_the_upgrade_is_not_refused_while_its_first_attempt_may_ar
     harness.pass_in_steps(1_000, Duration::from_millis(10));
     assert_eq!(harness.user(0, "ada").error(harness, "publish", reply), "parent_unknown");
 }
+
+#[test]
+fn a_refused_reply_is_not_stored_through_an_edge_that_reads_no_parents() {
+    let harness = &mut harness();
+    let mut ada = team(harness).0;
+    let seq = ada.send(harness, "team", "text");
+    let mut reply = json!({"room": "team", "body": 1, "parent": 1, "key": harness.key(1)});
+    assert_eq!(ada.error(harness, "publish", reply.clone()), "parent_unknown");
+
+    harness.edge(1).use_first_release();
+    let mut earlier = harness.user(1, "ada");
+    assert_eq!(earlier.error(harness, "publish", reply.clone()), "parent_unknown");
+
+    // Its other replies keep the rule of their edge, and the refusal has not used up the key.
+    earlier.ok(harness, "publish", json!({"room": "team", "body": 2, "parent": 1}));
+    reply["parent"] = seq.into();
+    assert_eq!(ada.ok(harness, "publish", reply)["duplicate"], false);
+}

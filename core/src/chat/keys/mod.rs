@@ -4,6 +4,7 @@
 //! checked. A retry must not fail because the room has advanced or retention removed the message.
 
 mod evicted;
+mod refused_replies;
 pub(super) mod search;
 
 use super::ids::{MessageId, RoomId};

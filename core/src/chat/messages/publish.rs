@@ -41,10 +41,13 @@ impl Chat {
 
         self.check_key(turn, publish).map_err(refused)?;
         let threaded = self.check_parent(turn, id, publish.parent);
-        if let Some(&Guard { finding: Finding::Parent { epoch, is_message }, .. }) = guard
-            && matches!(threaded, Ok(()) | Err(ErrorCode::ParentUnknown))
-        {
-            let checked = self.check_found_parent(id, publish.parent, epoch, is_message);
+        if publish.parent > 0 && matches!(threaded, Ok(()) | Err(ErrorCode::ParentUnknown)) {
+            let checked = match guard.map(|guard| guard.finding) {
+                Some(Finding::Parent { epoch, is_message }) => {
+                    self.check_found_parent(turn, id, publish, epoch, is_message)
+                }
+                _ => self.check_unread_parent(turn, id, publish),
+            };
             checked.map_err(|Refusal(error, seq)| Outcome { seq, ..refused(error) })?;
         }
 
@@ -72,14 +75,15 @@ impl Chat {
 
     /// Checks a parent by what the edge has read of it, because only history has an entry's kind.
     fn check_found_parent(
-        &self,
+        &mut self,
+        turn: Turn,
         id: RoomId,
-        parent: u64,
+        reply: &Publish<'_>,
         epoch: u64,
         is_message: bool,
     ) -> Result<(), Refusal> {
         let room = self.room_row(id);
-        let parent = parent.saturating_add(self.base(id));
+        let parent = reply.parent.saturating_add(self.base(id));
         let cause = if parent > room.head {
             UnfitParent::Ahead
         } else if parent < self.first(id) {
@@ -89,10 +93,19 @@ impl Chat {
         } else if is_message {
             return Ok(());
         } else {
+            self.remember_refused_reply(turn, id, reply)?;
             UnfitParent::NoMessage
         };
 
         Err(Refusal(ErrorCode::ParentUnknown, cause as u64))
+    }
+
+    /// Checks a reply from an edge that applies release 2, in which any entry can be a parent.
+    fn check_unread_parent(&self, turn: Turn, id: RoomId, reply: &Publish<'_>) -> Result<(), Refusal> {
+        if self.was_reply_refused(turn, id, reply) {
+            return Err(Refusal(ErrorCode::ParentUnknown, UnfitParent::NoMessage as u64));
+        }
+        Ok(())
     }
 
     /// Checks whether a new message may reply to `parent`.
