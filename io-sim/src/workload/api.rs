@@ -3,6 +3,7 @@
 //! Invariant: it has its own users, rooms and random stream, and is reported only as [`ModelEvent`]s.
 
 pub(crate) mod attachments;
+mod executions;
 mod forks;
 mod pacing;
 mod protobuf;
@@ -25,6 +26,7 @@ use tigerchat_core::wire::rooms::{Asker, Quotas, STRICT_RELEASE};
 use tigerchat_model::{CLIENTS, Release, Setup, Step, TERMINAL, Violation, Workload};
 
 use self::attachments::Store;
+use self::executions::Requests;
 use self::forks::Follower;
 use self::pacing::Pacing;
 use self::refusals::Refuser;
@@ -86,6 +88,7 @@ pub(crate) struct ApiClients {
     pacing: Pacing,
     followers: [Follower; TENANTS.len()],
     refuser: Option<Refuser>,
+    requests: Requests,
     /// Its shards have reached the release that the model describes.
     has_rules: bool,
     /// The commands that each replica had executed when its tables were last inspected.
@@ -190,6 +193,7 @@ impl ApiClients {
             setup.label = TENANTS[index].0.into();
             let mut workload =
                 Workload::new(setup.clone(), random.u64(), move |claims| format!("{index}.{claims}"));
+            workload.expect_executions();
             workload.expect_table_reports(shard_config(shape).limits.keys_per_author());
             workload
         };
@@ -201,6 +205,7 @@ impl ApiClients {
             followers: Default::default(),
             refuser: Refuser::sample(&mut random)
                 .filter(|_| drawn.crashes.is_some() || drawn.frames.is_some()),
+            requests: Requests::default(),
             has_rules: false,
             inspected: BTreeMap::new(),
             gap: if random.chance(WITH_GAP) && drawn.frames.is_some() { Gap::Planned } else { Gap::None },
@@ -338,6 +343,8 @@ impl World<'_> {
     }
 
     fn tick_model(&mut self, user: usize) {
+        self.end_model_doubts(user);
+
         let mut verdict = Ok(());
         self.drive_model(user, |workload, _, now| verdict = workload.tick(now));
         self.tally_model(user);

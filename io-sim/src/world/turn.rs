@@ -54,6 +54,7 @@ impl World<'_> {
 
     pub(crate) fn after_turn(&mut self, place: Place, mut acts: Vec<Act>) {
         self.inject_refusals(&mut acts);
+        self.follow_model_writes(place, &acts);
         self.observe_turn_for_clients(place, &acts);
         let transition_points = self.watch(place);
         transition_points.iter().for_each(|point| self.pass_point(place, *point, Side::Before));

@@ -47,7 +47,18 @@ pub(crate) enum Seen {
     /// A call has been sent. Its effects may be pushed before it is answered.
     Sent(Call),
     Answered(Call, Answer),
+    /// A write that the driver has seen a shard execute, with the answer that no client has got.
+    Executed(Call, Answer),
     Pushed(usize, Value),
+}
+
+impl Seen {
+    fn answered(&self) -> Option<(&Call, &Answer)> {
+        match self {
+            Self::Answered(call, answer) | Self::Executed(call, answer) => Some((call, answer)),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -88,51 +99,59 @@ impl Auditor {
     }
 
     pub(crate) fn judge_round(&mut self, setup: &Setup, seen: &[Seen], when: When) -> Verdict {
-        let answered = || {
-            seen.iter().filter_map(|it| {
-                if let Seen::Answered(call, answer) = it { Some((call, answer)) } else { None }
-            })
-        };
         self.shards.follow(&setup.splits)?;
         let start = &self.shards.ops();
-        let first_runs: Vec<_> = answered()
-            .filter_map(|(call, answer)| Some((call, first_run(call, answer, &self.shards, answered())?)))
-            .collect();
-        let writes = || {
-            answered()
-                .filter(|(call, _)| call.is_write())
-                .chain(first_runs.iter().map(|(call, it)| (*call, it)))
-        };
-        for (call, answer) in writes() {
-            answer.outcome.iter().try_for_each(|result| self.shards.locate(room_of(call, answer), result))?;
-        }
-        let touched: BTreeSet<u64> =
-            writes().map(|(call, answer)| self.shard_of(setup, call, answer)).collect();
-        for shard in touched {
-            let start = self.shards.get(shard).latest();
-            let own = writes().filter(|(call, answer)| self.shard_of(setup, call, answer) == shard);
-            let own = own.map(|(call, answer)| Write {
-                setup,
-                call,
-                answer,
-                when,
-                floor: call.floors.of(shard),
-                start,
-                tenant: self.shards.latest(),
-            });
-            let own = Vec::from_iter(own);
-            let states = order(start, 0, &own)?;
-            self.shards.extend(shard, states);
-        }
+        self.judge_writes(setup, seen, when)?;
+
         for it in seen {
             let Seen::Sent(call) = it else { continue };
-            let is_refused = answered().any(|(other, answer)| other == call && answer.outcome.is_err());
+            let is_refused = seen
+                .iter()
+                .filter_map(Seen::answered)
+                .any(|(other, answer)| other == call && answer.outcome.is_err());
             if call.method == "signal" && !is_refused {
                 self.signals
                     .insert(call.members["body"].to_string(), (call.room().into(), call.user().into()));
             }
         }
         seen.iter().try_for_each(|it| self.judge(setup, it, start, when))
+    }
+
+    /// Adds the states after a round's writes.
+    fn judge_writes(&mut self, setup: &Setup, seen: &[Seen], when: When) -> Verdict {
+        let answered = || seen.iter().filter_map(Seen::answered);
+        let first_runs = Vec::from_iter(answered().filter_map(|(call, answer)| {
+            first_run(call, answer, &self.shards, answered()).map(|it| Seen::Answered(call.clone(), it))
+        }));
+        let writes = || {
+            seen.iter().chain(&first_runs).filter_map(|it| {
+                let (call, answer) = it.answered().filter(|(call, _)| call.is_write())?;
+                Some((call, answer, matches!(it, Seen::Executed(..))))
+            })
+        };
+        for (call, answer, _) in writes() {
+            answer.outcome.iter().try_for_each(|result| self.shards.locate(room_of(call, answer), result))?;
+        }
+
+        let touched =
+            BTreeSet::from_iter(writes().map(|(call, answer, _)| self.shard_of(setup, call, answer)));
+        for shard in touched {
+            let start = self.shards.get(shard).latest();
+            let own = writes().filter(|(call, answer, _)| self.shard_of(setup, call, answer) == shard);
+            let own = Vec::from_iter(own.map(|(call, answer, is_late)| Write {
+                setup,
+                call,
+                answer,
+                when: if is_late { When { earliest: 0, ..when } } else { when },
+                floor: call.floors.of(shard),
+                start,
+                tenant: self.shards.latest(),
+                earlier: is_late.then(|| self.shards.get(self.shards.home(call.room()))),
+            }));
+            let states = order(start, 0, &own)?;
+            self.shards.extend(shard, states);
+        }
+        Ok(())
     }
 
     /// A refusal names no shard, although a quota depends on the other rooms there.
@@ -200,7 +219,7 @@ impl Auditor {
             Seen::Answered(call, Answer { outcome: Ok(result), .. }) if call.client == OPERATOR => {
                 repeats::check_cause(&self.losses, call, result)?;
             }
-            Seen::Answered(call, Answer { outcome: Ok(_), .. }) => {
+            Seen::Answered(call, Answer { outcome: Ok(_), .. }) | Seen::Executed(call, _) => {
                 require!(
                     !self.denied_keys.contains(call.text("key")),
                     "{call}, which was reported as not committed"
@@ -386,7 +405,9 @@ fn order(state: &State, index: u64, writes: &[Write<'_>]) -> Verdict<Vec<State>>
                 Ok((own_index.unwrap_or(index), Some(next)))
             }
         });
-        let judged = judged.map_err(|it| it.within(format_args!("{} and got {}", write.call, write.answer)));
+        let verb = if write.earlier.is_some() { "missed" } else { "got" };
+        let judged =
+            judged.map_err(|it| it.within(format_args!("{} and {verb} {}", write.call, write.answer)));
         let others = [&writes[..at], &writes[at + 1..]].concat();
         let ordered = judged.and_then(|(index, next)| {
             let later = order(next.as_ref().unwrap_or(state), index, &others)?;

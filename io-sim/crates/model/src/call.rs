@@ -139,6 +139,21 @@ impl Call {
         self.acting.as_deref().unwrap_or(self.login.user())
     }
 
+    /// The user whose profile, devices or role it changes, or whom it blocks.
+    pub(crate) fn subject(&self) -> &str {
+        self.members["user"].as_str().unwrap_or(self.user())
+    }
+
+    /// Whether both may be attempts of one write.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.method == other.method && self.user() == other.user() && self.members == other.members
+    }
+
+    /// Whether a block could refuse this write or signal, or drop one of its mentions.
+    pub(crate) fn depends_on_block(&self, blocker: &str, blocked: &str) -> bool {
+        blocked == self.user() && (self.room().starts_with('@') || self.members.to_string().contains(blocker))
+    }
+
     pub(crate) fn is_admin(&self) -> bool {
         self.login.is_admin() && self.acting.is_none()
     }

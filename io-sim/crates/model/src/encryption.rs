@@ -96,6 +96,11 @@ impl Devices {
         refusals
     }
 
+    /// Notes a claim whose package no client has seen.
+    pub(crate) fn lose_claim(&mut self, call: &Call) {
+        self.0.entry(named(call)).and_modify(|device| device.has_lost_claim = true);
+    }
+
     pub(crate) fn apply(&mut self, call: &Call, result: &Value, is_repeated: bool) -> Verdict {
         let device = self.0.entry(named(call)).or_default();
         device.has_lost_claim |= is_repeated && call.method == "key_package_claim";

@@ -286,11 +286,7 @@ impl Generator {
         match name {
             // Without an answer, it could void the tokens of any later scene.
             "key" if call.is_set("all") => None,
-            "idempotency_key" if !call.gives("key") && (call.is_set("all") || context.setup.keeps_scene) => {
-                Some(self.unique("key").into())
-            }
-            "until_message" if context.setup.keeps_scene => None,
-            "seq" if call.method == "read" && context.setup.keeps_scene => Some(self.seq(room).into()),
+            "idempotency_key" if !call.gives("key") && call.is_set("all") => Some(self.unique("key").into()),
             // Just after an upgrade, the outcome of a reply to another entry stays unknown for seconds.
             "parent" if context.setup.upgrades => self.percent(35).then(|| self.message(room).into()),
             _ if call.method == "changes" => self.of_changes(context, call, name),

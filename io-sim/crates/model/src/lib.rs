@@ -62,7 +62,7 @@ pub use self::shards::splits::Split;
 pub use self::tables::Table;
 pub use self::workload::{CLIENTS, Step, TERMINAL, Workload};
 #[doc(hidden)]
-pub use self::workload::{Release, Remark};
+pub use self::workload::{GivenKey, Release, Remark, Signature, Ticket};
 
 /// A method's name, and those of its members.
 pub type Method = (&'static str, &'static [&'static str]);
@@ -113,8 +113,10 @@ pub struct Setup {
     /// Even after the faults, an edge may reach no majority of the replicas directly.
     #[doc(hidden)]
     pub has_cut_edges: bool,
-    /// No write may be such that the loss of its answer would end the scene.
+    /// The driver has operations left.
     keeps_scene: bool,
+    /// The driver reports what the shards execute.
+    learns_executions: bool,
     tables: tables::Tables,
     /// Each user's first share of rooms, and the largest since. `None` if no user can reach a quota.
     shares: Option<(usize, usize)>,

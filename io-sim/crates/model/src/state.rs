@@ -40,8 +40,6 @@ pub(crate) struct State {
     pub(crate) people: Rc<People>,
     /// An edge may have executed the last write at an earlier op too.
     pub(crate) may_be_early: bool,
-    /// The client or its edge may have sent the last write more than once.
-    pub(crate) may_be_resent: bool,
 }
 
 #[derive(Debug)]

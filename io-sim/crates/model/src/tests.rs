@@ -87,6 +87,21 @@ fn a_repeated_key_must_get_its_first_result() {
 }
 
 #[test]
+fn a_write_without_an_answer_is_judged_where_it_was_executed() {
+    let executed = |seen| {
+        let Seen::Answered(call, answer) = seen else { unreachable!() };
+        Seen::Executed(call, answer)
+    };
+
+    assert_eq!(judge([vec![publish(Err("banned")), executed(ban(2, 2))]]), Ok(()));
+    assert_violates(judge([vec![ban(2, 2)], vec![executed(publish(Ok(commit(3, 3))))]]), "expected banned");
+    assert_violates(
+        judge([vec![executed(publish(Ok(commit(2, 2))))], vec![publish(Ok(commit(3, 3)))]]),
+        "`op` is 3, expected 2",
+    );
+}
+
+#[test]
 fn a_shortage_needs_a_full_table_that_the_write_uses() {
     let with_full = |table| {
         let mut setup = Setup { has_small_tables: true, ..Setup::default() };

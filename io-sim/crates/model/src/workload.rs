@@ -1,10 +1,11 @@
 //! Clients that make rounds of concurrent calls, for a driver that moves their frames.
 //!
-//! Invariant: a round is judged only if the effect of each of its writes is known. A write whose outcome cannot be
-//! settled may still be executed later, so it ends the *scene*, and the next one has new users and rooms.
+//! Invariant: a round is judged only if the effect of each of its writes is known, from an answer or from the driver.
+//! Otherwise the *scene* ends, and the next one has new users and rooms.
 
 mod deletion;
 mod doubts;
+mod executions;
 mod forks;
 mod openings;
 mod pace;
@@ -17,6 +18,8 @@ use std::collections::{BTreeSet, VecDeque};
 use serde_json::{Value, json};
 
 use self::doubts::Doubt;
+use self::executions::Execution;
+pub use self::executions::{GivenKey, Signature, Ticket};
 use self::forks::Forks;
 use self::openings::Openings;
 use self::pace::Pace;
@@ -136,6 +139,8 @@ pub struct Workload {
     covered: BTreeSet<String>,
     pace: Pace,
     doubts: Vec<Doubt>,
+    /// Those that the driver has reported in this round.
+    executions: Vec<Execution>,
     forks: Forks,
     script: Script,
     openings: Openings,
@@ -195,6 +200,7 @@ impl Workload {
             covered,
             pace: Pace::default(),
             doubts: Vec::new(),
+            executions: Vec::new(),
             forks: Forks::default(),
             script: Script::default(),
             openings: Openings::default(),
@@ -268,6 +274,11 @@ impl Workload {
                 && self.were_all_served())
     }
 
+    /// The calls of this round that have no final answer yet.
+    fn attempts(&self) -> impl Iterator<Item = &Call> {
+        self.clients.iter().filter_map(|client| client.attempt.as_ref()).map(|attempt| &attempt.call)
+    }
+
     fn is_round_over(&self) -> bool {
         self.clients.iter().all(|it| it.attempt.is_none())
             && self.visit.as_ref().is_none_or(|it| it.command().is_none())
@@ -314,7 +325,7 @@ impl Workload {
         }
         if self.deletion.is_some() {
             self.continue_deletion(now)?;
-        } else if self.is_round_over() && !self.settle_doubts(now) {
+        } else if self.is_round_over() {
             self.end_round(now)?;
             self.begin_next(now)?;
         }
@@ -335,7 +346,7 @@ impl Workload {
 
     /// Begins what follows a judged round.
     fn begin_next(&mut self, now: u64) -> Verdict {
-        if self.settle_doubts(now) || self.continue_script(now)? {
+        if self.continue_script(now)? {
             return Ok(());
         }
         if self.is_deletion_due(now) {
@@ -365,12 +376,17 @@ impl Workload {
     fn end_round(&mut self, now: u64) -> Verdict {
         let skew = self.setup.skew.map_or(u64::MAX, |skew| skew.as_nanos() as u64);
         let when = When { earliest: self.began.saturating_sub(skew), latest: now.saturating_add(skew) };
+        self.add_executions();
         let seen = std::mem::take(&mut self.seen);
         self.note_probe_answer(&seen, now)?;
         self.auditor.judge_round(&self.setup, &seen, when)?;
         seen.iter().for_each(|it| self.cover(it));
-        self.began = now;
-        self.setup.tables.round_began = now;
+
+        // A fork ends a round early, and its unanswered writes continue in the next.
+        if self.attempts().next().is_none() {
+            self.began = now;
+            self.setup.tables.round_began = now;
+        }
         Ok(())
     }
 
@@ -521,7 +537,7 @@ impl Workload {
 
         let may_have_effect = may_have_effect && attempt.call.is_write();
         if may_have_effect && !self.can_repeat(&attempt.call) {
-            return self.abandon_scene(now, "write-without-key");
+            return self.note_doubt(attempt.call, None, now);
         }
 
         // The pause grows with the round.
@@ -530,10 +546,11 @@ impl Workload {
         self.clients[client].attempt = Some(Attempt { sent: Err(due), follows_unknown, ..attempt });
     }
 
-    /// Ends a scene without judging its last round, under the exception of this name.
-    fn abandon_scene(&mut self, now: u64, exception: &'static str) {
-        self.excuse(exception);
-        self.next_scene(now);
+    /// Stops repeating a client's call.
+    fn give_up_call(&mut self, client: usize, now: u64) {
+        if let Some(attempt) = self.clients[client].attempt.take().filter(|it| it.follows_unknown) {
+            self.note_doubt(attempt.call, None, now);
+        }
     }
 
     fn next_scene(&mut self, now: u64) {
@@ -542,6 +559,7 @@ impl Workload {
             self.seen.iter().any(|it| matches!(it, Seen::Sent(call) if call.is_set("all")));
         self.erased_texts = self.erased_texts().map(str::to_owned).collect();
         self.doubts.clear();
+        self.executions.clear();
         self.script.cancel();
         self.openings.note_closed(BACKEND);
         self.forks.repeat = None;
@@ -617,7 +635,7 @@ impl Workload {
     fn on_temporary_error(&mut self, index: usize, name: &str, now: u64) {
         self.covered.insert(format!("error.{name}"));
         let client = &self.clients[index];
-        let Attempt { call, follows_unknown, .. } = client.attempt.as_ref().expect("it was matched");
+        let Attempt { call, .. } = client.attempt.as_ref().expect("it was matched");
 
         // A lost replica keeps its shard at an earlier release. No feature tells that a room can gain regions, or that a
         // file has space for the change stream.
@@ -627,10 +645,7 @@ impl Workload {
         // The peers of global rooms never answer.
         let awaits_peers = name == "peers_awaited" && self.setup.lineage.has_forks();
         if awaits_peers || (name == "upgrade_pending" && may_stay_pending) {
-            if *follows_unknown {
-                self.abandon_scene(now, "unsettled-write");
-            }
-            self.clients[index].attempt = None;
+            self.give_up_call(index, now);
             self.script.give_up_read();
             return;
         }
@@ -641,10 +656,11 @@ impl Workload {
         }
 
         // A full key table takes no key from the future, and an edge's clock may be minutes ahead.
-        if name == "overloaded" && call.key_time() > Some(now / MILLISECOND + KEY_WAIT_MS) {
-            return self.abandon_scene(now, "unsettled-write");
-        }
+        let is_ahead = name == "overloaded" && call.key_time() > Some(now / MILLISECOND + KEY_WAIT_MS);
         self.retry(index, now, !WITHOUT_EFFECT.contains(&name));
+        if is_ahead {
+            self.give_up_call(index, now);
+        }
     }
 
     fn on_answer(&mut self, index: usize, frame: &Value, now: u64) {
@@ -655,18 +671,25 @@ impl Workload {
         }
         let client = &mut self.clients[index];
         let Attempt { call, follows_unknown, .. } = client.attempt.take().expect("it was matched");
-        let outcome = error.map_or_else(|| Ok(frame[call.method].clone()), |error| Err(error.clone()));
+        let mut outcome = error.map_or_else(|| Ok(frame[call.method].clone()), |error| Err(error.clone()));
         client.floors.raise(&frame[call.method]);
         if let Some(token) = call.new_token.as_ref().filter(|_| outcome.is_ok()) {
             client.login.token = token.clone();
         }
-        if follows_unknown {
-            if error.is_some() && self.deletion.is_some() && call.method == "user_delete" {
-                return self.abandon_scene(now, "unsettled-write");
-            }
-            self.note_doubt(&call, error);
+
+        // The order's key may have been forgotten since an attempt that has begun the deletion.
+        if call.method == "user_delete"
+            && let Some(result) = self.take_executed_order(&call)
+            && follows_unknown
+        {
+            outcome = outcome.or(Ok(result));
         }
+
+        let doubt = follows_unknown.then(|| (call.clone(), outcome.clone()));
         let follows_unknown = follows_unknown || now.saturating_sub(self.began) >= RESEND;
         self.seen.push(Seen::Answered(call, Answer { outcome, follows_unknown }));
+        if let Some((call, outcome)) = doubt {
+            self.note_doubt(call, Some(&outcome), now);
+        }
     }
 }

@@ -16,6 +16,7 @@ use tigerchat_core::wire::{PersonChange, Repair};
 use tigerchat_model::{CLIENTS, Repeat, Workload};
 
 use super::TENANTS;
+use super::executions::commit_result;
 use crate::faults::mix::Operation;
 use crate::operator::console::Console;
 use crate::workload::notices::{Fork, Notice};
@@ -81,17 +82,11 @@ fn reply(shard: ShardId, repeat: &Repeat, outcome: &Outcome) -> Result<Value, Va
     if let Some(error) = outcome.error {
         return Err(json!({"name": error.entry().name}));
     }
-    Ok(json!({
-        "room": repeat.members["room"],
-        "epoch": repeat.members["epoch"].as_u64().unwrap_or(outcome.epoch),
-        "shard": shard.0,
-        "op": outcome.op,
-        "index": outcome.index,
-        "seq": outcome.seq,
-        "time": outcome.time,
-        "chain": outcome.chain.0.map(|byte| format!("{byte:02x}")).concat(),
-        "duplicate": outcome.duplicate,
-    }))
+
+    let mut result = commit_result(shard, outcome);
+    result["room"] = repeat.members["room"].clone();
+    result["epoch"] = repeat.members["epoch"].as_u64().unwrap_or(outcome.epoch).into();
+    Ok(result)
 }
 
 impl World<'_> {
@@ -100,7 +95,7 @@ impl World<'_> {
     }
 
     /// Passes something to the workload with this index.
-    fn tell_model(&mut self, index: usize, report: impl FnOnce(&mut Workload, u64)) {
+    pub(super) fn tell_model(&mut self, index: usize, report: impl FnOnce(&mut Workload, u64)) {
         let user = self.api().first + index * CLIENTS;
         self.drive_model(user, |workload, _, now| report(workload, now));
     }
@@ -130,6 +125,7 @@ impl World<'_> {
         let follower = &mut self.api().followers[index];
         let is_own = has_rooms || follower.splits.iter().any(|split| split.from == fork.shard);
         follower.route = None;
+        self.api().requests.fork(fork.shard, fork.op);
 
         let fork = tigerchat_model::Fork {
             is_restore: fork.cause == Operation::Restore,

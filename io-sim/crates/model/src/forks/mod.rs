@@ -48,7 +48,7 @@ pub(crate) struct Loss {
     pub(crate) cluster: String,
     /// The shard's last state that was kept, and then those that were lost.
     states: Vec<State>,
-    /// The writes of the round that the fork has interrupted. The lost history may have executed them.
+    /// The writes that were in flight at the fork. The lost history may have executed them since.
     unjudged: Vec<Call>,
     witness: Option<Witness>,
     pub(crate) is_audited: bool,
@@ -83,19 +83,11 @@ impl Loss {
             .iter()
             .any(|call| call.room() == room && (call.method != "publish" || self.fork.keeps_strays))
     }
-
-    /// Whether a lost write was sent twice, and the new history may have its other copy: as a stray, or as the first
-    /// of two executions.
-    pub(crate) fn may_have_twin(&self) -> bool {
-        let lost = &self.states[1..];
-        (self.fork.keeps_strays && lost.iter().any(|state| state.may_be_resent))
-            || lost.first().is_some_and(|state| state.may_be_resent && state.may_be_early)
-    }
 }
 
 impl Auditor {
     /// Takes a shard back to the fork's op. All connections must have ended.
-    pub(crate) fn fork(&mut self, fork: &Fork, cluster: String, unjudged: Vec<Call>) -> &Loss {
+    pub(crate) fn fork(&mut self, fork: &Fork, cluster: String, unjudged: Vec<Call>) {
         let people = self.shards.latest().people.clone();
         for consumer in &mut self.consumers {
             consumer.meet_fork(&self.shards, fork);
@@ -121,7 +113,15 @@ impl Auditor {
         let loss = Loss { fork: fork.clone(), cluster, states, unjudged, witness: None, is_audited: false };
         self.uncompared.add(&people, &loss, self.shards.home("") == fork.shard);
         self.losses.push(loss);
-        self.losses.last().expect("it was just added")
+    }
+
+    /// Notes that a shard has executed a command that was sent before the last fork. If that shard has forked, the operator
+    /// may take the command for a part of either history.
+    pub(crate) fn note_survivor(&mut self, call: &Call, shard: u64) {
+        let last = self.losses.iter_mut().rfind(|it| it.fork.shard == shard);
+        if let Some(loss) = last.filter(|it| it.fork.keeps_strays) {
+            loss.unjudged.push(call.clone());
+        }
     }
 
     /// Reports are on the shard of their room, and all else about users is on the tenant's first shard.

@@ -20,6 +20,8 @@ use crate::{Verdict, require};
 pub(crate) struct Uncompared {
     /// The blockers and the blocked users of the blocks whose copies may differ.
     blocks: BTreeSet<(String, String)>,
+    /// Those of them that have changed since the last write that a forked shard has kept.
+    changed_blocks: BTreeSet<(String, String)>,
     /// Those of them that the first shard has lost, and that may return.
     lost_blocks: BTreeSet<(String, String)>,
     /// The users and ids of the devices whose removal was lost.
@@ -40,7 +42,12 @@ impl Uncompared {
         let kept = &loss.kept().people;
         for (blocker, user) in before.block_pairs() {
             self.blocks.insert((blocker.into(), user.into()));
-            if is_home && before.block_changes(blocker, user) != kept.block_changes(blocker, user) {
+            if before.block_changes(blocker, user) == kept.block_changes(blocker, user) {
+                continue;
+            }
+
+            self.changed_blocks.insert((blocker.into(), user.into()));
+            if is_home {
                 self.lost_blocks.insert((blocker.into(), user.into()));
             }
         }
@@ -74,11 +81,15 @@ impl Uncompared {
         self.blocks.iter().any(|(blocker, user)| match call.method {
             "blocks" | "block" | "unblock" => blocker == call.user(),
             "user_export" => names(blocker),
-            _ if call.is_write() || call.method == "signal" => {
-                user == call.user() && (call.room().starts_with('@') || names(blocker))
-            }
+            _ if call.is_write() || call.method == "signal" => call.depends_on_block(blocker, user),
             _ => false,
         })
+    }
+
+    /// Whether a block whose copies may really differ could decide the effect of a write to a room.
+    pub(crate) fn may_decide(&self, call: &Call) -> bool {
+        !call.sets_state()
+            && self.changed_blocks.iter().any(|(blocker, user)| call.depends_on_block(blocker, user))
     }
 }
 
@@ -119,6 +130,7 @@ impl Auditor {
         }
 
         self.uncompared.blocks.retain(|(blocker, _)| blocker != call.user());
+        self.uncompared.changed_blocks.retain(|(blocker, _)| blocker != call.user());
         self.uncompared.lost_blocks.retain(|(blocker, _)| blocker != call.user());
         Ok(())
     }

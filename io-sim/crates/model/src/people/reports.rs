@@ -27,13 +27,29 @@ pub(crate) struct Report {
 
 /// Returns the state of the reports' shard after a new report.
 pub(crate) fn judge(state: &State, write: Write<'_>) -> Verdict<Option<State>> {
-    let (Write { setup, call, tenant, answer, .. }, mut refusals) = (write, Refusals::default());
-    let room = match tenant.enter_for(call) {
+    judge_as_read(state, write, write.tenant).or_else(|violation| {
+        // A late report may have read its entry in any state that has the room. Only its own shard has this round's.
+        let states = write.earlier.into_iter().flat_map(|versions| versions.since(0).rev().chain([state]));
+        states.map(|read| judge_as_read(state, write, read)).find(Result::is_ok).unwrap_or(Err(violation))
+    })
+}
+
+/// `read` is the state in which the edge has read the reported entry.
+fn judge_as_read(state: &State, write: Write<'_>, read: &State) -> Verdict<Option<State>> {
+    let Write { setup, call, answer, .. } = write;
+    let mut refusals = Refusals::default();
+    let room = match read.enter_for(call) {
         Ok(room) => room,
         Err(refusals) => return refusals.judge(&answer.outcome).map(|_| None),
     };
     refusals.when(call.number("epoch").is_some_and(|epoch| epoch != room.epoch), "epoch_mismatch");
-    let (entry, reports) = (writes::target(room, call, &mut refusals), &tenant.people.reports);
+    if let (Some(_), Ok(result)) = (write.earlier, &answer.outcome) {
+        result.has("reported_epoch", room.epoch)?;
+    }
+
+    let entry = writes::target(room, call, &mut refusals);
+    let people = write.people(state);
+    let reports = &people.reports;
     let first = reports.iter().find(|it| call.key().is_some() && it.call.key() == call.key());
     if first.is_some_and(|first| first.epoch != room.epoch) {
         // Nothing is left of an expired report to compare with.

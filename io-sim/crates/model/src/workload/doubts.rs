@@ -1,55 +1,62 @@
-//! Writes of which one attempt got no answer. That attempt may have been executed, or may still wait at an edge.
+//! Writes of which one attempt got no answer. That attempt may still wait at an edge or in a log, so the write is a *doubt*
+//! until the driver reports that it can no longer be executed.
 //!
-//! Success under a key settles such a write. After any other answer it stays a *doubt*.
-//!
-//! Invariant: between rounds, executing a doubt would change nothing. A refused write is repeated as soon as the state
-//! would allow it. After a successful write without a key, no call is made that the lost attempt could undo.
+//! Invariant: no call is made that could not be judged together with a doubt's [execution](super::executions). If the
+//! driver reports no executions, a doubt that could change anything ends the scene.
 
 use serde_json::Value;
 
-use super::{Attempt, Workload};
+use super::Workload;
+use super::executions::look_alike;
 use crate::auditor::Seen;
-use crate::call::{Answer, Call, When};
+use crate::call::Call;
 use crate::encryption::DEVICE_WRITES;
-use crate::json::Members as _;
 use crate::request;
-use crate::state::{SECOND, State};
-use crate::writes::{self, Write};
-
-/// A mute or slow mode keeps a doubt from being executed if it lasts this much longer.
-const FORESIGHT: u64 = 60 * SECOND;
-/// The errors that a key may get although it has been executed.
-const INCONCLUSIVE: [&str; 7] = [
-    "room_unknown",
-    "room_deleted",
-    "epoch_mismatch",
-    "not_member",
-    "banned",
-    "key_too_old",
-    "position_gone",
-];
 
 #[derive(Debug)]
 pub(super) struct Doubt {
     call: Call,
-    /// The error of its latest answer.
-    refusal: Option<String>,
-    /// It has been sent again after all successful writes of this round.
-    is_repeated: bool,
+    risk: Risk,
+    /// When its client stopped trying.
+    since: u64,
 }
 
-/// The user whose profile, devices or role a call changes, or whom it blocks.
-fn subject(call: &Call) -> &str {
-    call.members["user"].as_str().unwrap_or(call.user())
+/// What the lost attempt can still do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Risk {
+    /// Nothing, because its key is used.
+    None,
+    /// It sets a state that a later attempt has set already.
+    Repetition,
+    /// It may have the write's effect.
+    Effect,
+    /// It is the terminal's, and changes nothing while its room stays as it is.
+    Line,
 }
 
-fn is_same(call: &Call, other: &Call) -> bool {
-    call.method == other.method && call.user() == other.user() && call.members == other.members
+impl Doubt {
+    fn rules_out(&self, call: &Call) -> bool {
+        let is_block = matches!(call.method, "block" | "unblock");
+        let changes_block = is_block && self.call.depends_on_block(call.user(), call.text("user"));
+        let has_same_room = call.room() == self.call.room();
+        match self.risk {
+            Risk::None => false,
+            Risk::Repetition => could_undo(&self.call, call),
+            // Nothing tells the op of a block's copy, or of a report's read.
+            Risk::Effect => changes_block || (call.method == "report" && has_same_room),
+            Risk::Line => changes_block || (call.is_write() && has_same_room),
+        }
+    }
+}
+
+/// Whether a write has no key, and an effect that depends on the messages before it.
+fn follows_head(call: &Call) -> bool {
+    (call.method == "read" && !call.gives("seq")) || call.is_set("until_message")
 }
 
 /// Whether executing `earlier` once more could undo something of `later`.
 fn could_undo(earlier: &Call, later: &Call) -> bool {
-    let has_same_subject = subject(earlier) == subject(later);
+    let has_same_subject = earlier.subject() == later.subject();
     let has_same_room = earlier.room() == later.room();
     match (earlier.method, later.method) {
         ("user_set", "user_set") => has_same_subject,
@@ -66,141 +73,91 @@ fn could_undo(earlier: &Call, later: &Call) -> bool {
     }
 }
 
+#[doc(hidden)]
 impl Workload {
-    /// Whether a write can be judged although it may be executed more than once.
+    #[must_use]
+    pub fn has_doubts(&self) -> bool {
+        !self.doubts.is_empty()
+    }
+
+    /// Reports that no attempt that its client had given up before this time can still be executed.
+    pub fn end_doubts_before(&mut self, time: u64) {
+        self.doubts.retain(|doubt| doubt.since >= time);
+    }
+}
+
+impl Workload {
+    /// The calls whose lost attempts may still be sent to a shard, the newest first.
+    pub(super) fn doubted_calls(&self) -> impl Iterator<Item = &Call> {
+        self.doubts.iter().rev().filter(|it| it.risk != Risk::Line).map(|it| &it.call)
+    }
+
+    /// The calls whose lost attempts could change the state.
+    pub(super) fn unsettled_calls(&self) -> impl Iterator<Item = &Call> {
+        self.doubts.iter().filter(|it| it.risk == Risk::Effect).map(|it| &it.call)
+    }
+
+    /// Whether a write is sent again after an attempt that may have been executed.
     pub(super) fn can_repeat(&self, call: &Call) -> bool {
+        let learns = self.setup.learns_executions;
         let is_rival =
             |it: &Seen| matches!(it, Seen::Sent(other) if other.is_write() && other.client != call.client);
         match call.method {
             _ if request::refusals(call, &self.setup).is_certain() => true,
+            _ if follows_head(call) => learns,
             // No reply tells where the first execution is among the other writes.
-            "read" => call.gives("seq") && !self.seen.iter().any(is_rival),
-            "inbox_set" => !call.is_set("until_message"),
+            "read" => learns || !self.seen.iter().any(is_rival),
+            // A backend needs to know that it is in force.
+            "revoke" if learns && call.text("user") != call.login.token.subject => true,
             _ => call.key().is_some() || !call.takes_key(),
         }
     }
 
-    /// Whether a new call must be left out, so that present and future doubts can be settled.
+    /// Whether a new call must be left out, so that present and future doubts can be judged.
     pub(super) fn disturbs_doubts(&self, call: &Call) -> bool {
-        let races_marker = |other: &Call| {
-            call.is_write() && other.is_write() && [call.method, other.method].contains(&"read")
-        };
-        let mut attempts = self.clients.iter().filter_map(|client| client.attempt.as_ref());
-        if self.setup.keeps_scene && attempts.any(|it| races_marker(&it.call)) {
-            return true;
-        }
-
-        self.doubts.iter().any(|doubt| match doubt.refusal {
-            Some(_) => call.key().is_some() && call.key() == doubt.call.key(),
-            None => could_undo(&doubt.call, call),
-        })
+        let doubted = self.doubts.iter().filter(|it| it.risk != Risk::None).map(|it| &it.call);
+        let is_ambiguous =
+            self.setup.learns_executions && self.attempts().chain(doubted).any(|it| look_alike(it, call));
+        is_ambiguous || self.doubts.iter().any(|doubt| doubt.rules_out(call))
     }
 
-    /// Whether the deletion of this user could be undone by a doubt, or let one be executed.
+    /// Whether a doubt could change what the deletion of this user leaves.
     pub(super) fn has_doubt_about(&self, user: &str) -> bool {
-        self.doubts.iter().any(|doubt| match &doubt.refusal {
-            Some(error) => error == "blocked" || doubt.call.text("user") == user,
-            None => doubt.call.sets_state() && [doubt.call.user(), subject(&doubt.call)].contains(&user),
+        self.doubts.iter().any(|Doubt { call, risk, .. }| match risk {
+            Risk::None => false,
+            Risk::Repetition => call.sets_state() && [call.user(), call.subject()].contains(&user),
+            Risk::Effect | Risk::Line => true,
         })
     }
 
-    /// Takes the final answer to a write of which an earlier attempt got none.
-    pub(super) fn note_doubt(&mut self, call: &Call, error: Option<&Value>) {
-        let is_repeated = self.doubts.iter().any(|it| is_same(&it.call, call) && it.is_repeated);
-        self.doubts.retain(|it| !is_same(&it.call, call));
-        if error.is_none() {
-            self.doubts.iter_mut().for_each(|it| it.is_repeated = false);
+    /// Takes a write of which an attempt got no answer, with the final answer to a later attempt if there is one.
+    pub(super) fn note_doubt(&mut self, call: Call, outcome: Option<&Result<Value, Value>>, now: u64) {
+        // An upload whose reply is lost is never used.
+        if call.method == "upload" || request::refusals(&call, &self.setup).is_certain() {
+            return;
         }
 
-        let is_settled = match error {
-            // An upload whose reply is lost is never used.
-            _ if call.method == "upload" => true,
-            None => call.key().is_some(),
-            Some(error) => error["committed"] == false || request::refusals(call, &self.setup).is_certain(),
+        let risk = match outcome {
+            Some(Ok(_)) if call.takes_key() && call.key().is_some() => Risk::None,
+            Some(Ok(_)) if !call.takes_key() && !follows_head(&call) => Risk::Repetition,
+            Some(Err(error)) if error["committed"] == false => Risk::None,
+            _ => Risk::Effect,
         };
-        if !is_settled {
-            let refusal = error.map(|error| error.text("name").to_owned());
-            self.doubts.push(Doubt { call: call.clone(), refusal, is_repeated });
+        if risk == Risk::Effect && !self.setup.learns_executions {
+            return self.next_scene(now);
         }
+        self.doubts.push(Doubt { call, risk, since: now });
     }
 
-    /// Repeats a refused doubt that a state of this round allows, or ends the scene if that has not settled it. Returns
-    /// whether it has done either.
-    pub(super) fn settle_doubts(&mut self, now: u64) -> bool {
-        for at in 0..self.doubts.len() {
-            let Doubt { call, refusal: Some(error), is_repeated } = &self.doubts[at] else { continue };
-            // Such a doubt gets the next round for itself.
-            if self.successes().any(|(other, _)| other.excludes(call) || call.excludes(other)) {
-                continue;
-            }
-
-            let chances = self.chances_of(call, now);
-            if !chances.contains(&true) {
-                continue;
-            }
-            if !is_repeated {
-                self.repeat_doubt(at, now);
-                return true;
-            }
-
-            let was_not_executed = call.key().is_some() && !INCONCLUSIVE.contains(&error.as_str());
-            if !was_not_executed || chances.last() == Some(&true) {
-                self.abandon_scene(now, "unsettled-write");
-                return true;
-            }
-        }
-
-        self.doubts.iter_mut().for_each(|it| it.is_repeated = false);
-        false
+    /// Takes a command of the terminal that got no answer.
+    pub(super) fn note_lost_line(&mut self, call: Call, now: u64) {
+        self.doubts.push(Doubt { call, risk: Risk::Line, since: now });
     }
 
-    fn successes(&self) -> impl Iterator<Item = (&Call, &Answer)> {
-        self.seen.iter().filter_map(|it| match it {
-            Seen::Answered(call, answer) if call.is_write() && answer.outcome.is_ok() => Some((call, answer)),
-            _ => None,
-        })
-    }
-
-    /// Whether a write could be executed at the start of this round, and after each of the round's writes.
-    fn chances_of(&self, doubt: &Call, now: u64) -> Vec<bool> {
-        let setup = &self.setup;
-        let tenant = self.auditor.shards.latest();
-        let soon =
-            When { earliest: 0, latest: if setup.skew.is_some() { now + FORESIGHT } else { u64::MAX } };
-        let mut chances = vec![writes::may_execute(tenant, setup, doubt, soon)];
-
-        let mut round: Vec<_> =
-            self.successes().filter(|(call, _)| ["", doubt.room()].contains(&call.room())).collect();
-        if round.is_empty() {
-            return chances;
+    /// Notes the execution of a write. If its client gave no key, its edge has made one, except for a revocation.
+    pub(super) fn settle_doubt(&mut self, call: &Call) {
+        if call.takes_key() && call.method != "revoke" {
+            self.doubts.iter_mut().filter(|it| it.call.is_same(call)).for_each(|it| it.risk = Risk::None);
         }
-        round.sort_by_key(|(_, answer)| {
-            answer.outcome.as_ref().ok().map(|it| (it.number("op"), it.number("index")))
-        });
-
-        // The op of the whole tenant's state is that of any shard.
-        let start = &State { op: 0, ..tenant.clone() };
-        let mut state = start.clone();
-        for (call, answer) in round {
-            let write = Write { setup, call, answer, when: When::ANY, floor: 0, start, tenant };
-            match writes::judge(&state, write) {
-                Ok(next) => state = next.unwrap_or(state),
-                // The doubt explains this only if it has had a chance. Otherwise the auditor reports it.
-                Err(_) => break,
-            }
-            chances.push(writes::may_execute(&state, setup, doubt, soon));
-        }
-        chances
-    }
-
-    fn repeat_doubt(&mut self, at: usize, now: u64) {
-        self.doubts[at].is_repeated = true;
-        let call = self.doubts[at].call.clone();
-        let index = call.client;
-        if self.clients[index].login != call.login {
-            self.hang_up(index, now, None);
-            self.clients[index].login = call.login.clone();
-        }
-        self.clients[index].attempt = Some(Attempt { call, sent: Err(now), follows_unknown: true });
     }
 }

@@ -1,12 +1,12 @@
 //! What the driver reports about splits and forks, and how the clients find the new history.
 //!
-//! Invariant: a fork ends all connections, and leaves its round open. The round keeps the writes that the new history
-//! has, and its unanswered writes are sent there again.
+//! Invariant: a fork ends all connections. Its round is judged in the old history, and the unanswered writes are sent to the
+//! new one.
 
 use serde_json::Value;
 
 use super::{CALLERS, Link, Workload};
-use crate::auditor::{Seen, room_of};
+use crate::auditor::Seen;
 use crate::call::{Answer, Call};
 use crate::forks::Fork;
 use crate::forks::repeats::Repeat;
@@ -122,10 +122,12 @@ impl Workload {
         self.verdict = self.verdict.clone().and(verdict);
     }
 
-    fn give_up_scene(&mut self, exception: &'static str, now: u64) {
-        let mut attempts = self.clients.iter().filter_map(|client| client.attempt.as_ref());
-        self.has_lost_tenant |= attempts.any(|it| it.call.is_set("all"));
-        self.abandon_scene(now, exception);
+    /// Ends a scene without judging its last round, under the exception of this name.
+    pub(super) fn give_up_scene(&mut self, exception: &'static str, now: u64) {
+        let may_revoke_all = self.attempts().chain(self.unsettled_calls()).any(|it| it.is_set("all"));
+        self.has_lost_tenant |= may_revoke_all;
+        self.excuse(exception);
+        self.next_scene(now);
     }
 
     fn follow_fork(&mut self, fork: &Fork, now: u64) -> Verdict {
@@ -147,44 +149,18 @@ impl Workload {
         if self.deletion.is_some() {
             return Ok(());
         }
-        if self.is_round_over() && !self.settle_doubts(now) {
-            self.end_round(now)?;
-        }
+        self.end_round(now)?;
 
-        let mut unjudged = self.prune_round(fork)?;
-        let may_be_stray = fork.keeps_strays && !unjudged.is_empty();
-        for attempt in self.clients.iter_mut().filter_map(|client| client.attempt.as_mut()) {
+        let unjudged = self.attempts().chain(self.unsettled_calls()).cloned().collect();
+        self.auditor.fork(fork, self.forks.cluster.clone(), unjudged);
+        for client in 0..CALLERS {
+            let Some(attempt) = &mut self.clients[client].attempt else { continue };
             attempt.call.floors = Floors::default();
-            unjudged.push(attempt.call.clone());
-        }
-
-        let may_have_twin = self.auditor.fork(fork, self.forks.cluster.clone(), unjudged).may_have_twin();
-        let mut calls = self.clients.iter().filter_map(|client| client.attempt.as_ref()).map(|it| &it.call);
-        let is_in_doubt = calls.any(|call| !call.sets_state() && self.auditor.uncompared.concern(call));
-        if may_be_stray || may_have_twin || is_in_doubt {
-            self.give_up_scene("model-write-across-fork", now);
-        }
-        Ok(())
-    }
-
-    /// Leaves in the round only the successful writes that the new history has, and returns those that it lacks. Any
-    /// other answer may depend on a lost write.
-    fn prune_round(&mut self, fork: &Fork) -> Verdict<Vec<Call>> {
-        let mut lost = Vec::new();
-        for seen in std::mem::take(&mut self.seen) {
-            let Seen::Answered(call, mut answer) = seen else { continue };
-            let room = room_of(&call, &answer).to_owned();
-            let Some(result) = answer.outcome.as_mut().ok().filter(|_| call.is_write()) else { continue };
-
-            let shard = self.auditor.shards.heir(&room, result)?;
-            result["shard"] = shard.into();
-            if shard == fork.shard && result.number("op") > fork.op {
-                lost.push(call);
-            } else {
-                self.seen.push(Seen::Answered(call, answer));
+            if !attempt.call.sets_state() && self.auditor.uncompared.concern(&attempt.call) {
+                self.give_up_call(client, now);
             }
         }
-        Ok(lost)
+        Ok(())
     }
 
     /// Whether a login is to the newest history. An edge that is cut off still accepts an earlier id.

@@ -58,7 +58,7 @@ impl Workload {
         self.pace.postpones_deletion = waits;
     }
 
-    /// Sets whether to make only such writes as can be repeated after the loss of their answer.
+    /// Sets whether the driver has operations left.
     #[doc(hidden)]
     pub fn keep_scene(&mut self, keeps: bool) {
         self.setup.keeps_scene = keeps;
@@ -151,7 +151,9 @@ impl Workload {
     /// Leaving must neither end the scene, nor hide that an edge keeps the connection of a revoked token.
     fn may_move(&self, index: usize) -> bool {
         match (&self.clients[index].link, &self.clients[index].attempt) {
-            (Link::Ready, Some(attempt)) => !attempt.call.is_write() || self.can_repeat(&attempt.call),
+            (Link::Ready, Some(attempt)) => {
+                self.setup.learns_executions || !attempt.call.is_write() || self.can_repeat(&attempt.call)
+            }
             (Link::Ready, None) => self.setup.keeps_scene,
             _ => true,
         }

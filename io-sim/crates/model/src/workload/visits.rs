@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::{CALLERS, Step, TERMINAL, WITHOUT_EFFECT, Workload};
 use crate::auditor::Seen;
+use crate::call::Call;
 use crate::terminal::{self, Progress, Visit};
 
 impl Workload {
@@ -13,8 +14,9 @@ impl Workload {
         // A line cannot connect as a user.
         let client = self.generator.below(CALLERS as u64 - 1) as usize;
         let mut login = self.login(client, now);
-        // During faults, writes without an answer would end many scenes.
-        login.token.cap = (!self.is_calm).then(|| [("*".to_owned(), json!(["read"]))].into_iter().collect());
+        // A line without an answer holds back all writes to its room, and a doubt could let a line succeed.
+        let only_reads = !self.is_calm || self.unsettled_calls().next().is_some();
+        login.token.cap = only_reads.then(|| [("*".to_owned(), json!(["read"]))].into_iter().collect());
         let token = self.token(&login.token);
         self.visit = Visit::plan(&self.setup, &self.auditor.shards, login, &token, &mut self.generator);
         self.steps.extend(self.visit.as_ref().map(|_| (TERMINAL, Step::Open)));
@@ -32,13 +34,14 @@ impl Workload {
 
     pub(super) fn end_visit(&mut self, now: u64, error: Option<&str>) {
         self.steps.push_back((TERMINAL, Step::Close));
-        match self.visit.take() {
-            Some(visit) if visit.may_write() && error.is_none_or(|it| !WITHOUT_EFFECT.contains(&it)) => {
-                self.abandon_scene(now, "write-without-key");
-            }
-            Some(visit) => self.seen.push(Seen::Closed(TERMINAL, visit.login, error.map(str::to_owned))),
-            None => {}
+        let Some(visit) = self.visit.take() else { return };
+
+        if visit.may_write() && error.is_none_or(|it| !WITHOUT_EFFECT.contains(&it)) {
+            let members = json!({"room": visit.room});
+            let call = Call { client: TERMINAL, login: visit.login.clone(), members, ..Call::default() };
+            self.note_lost_line(call, now);
         }
+        self.seen.push(Seen::Closed(TERMINAL, visit.login, error.map(str::to_owned)));
     }
 
     pub(super) fn on_line(&mut self, line: &str, now: u64) {

@@ -95,10 +95,10 @@ pub(super) fn check_marker(room: &Room, call: &Call, refusals: &mut Refusals) {
 pub(super) fn mark(room: &mut Room, write: Write<'_>, result: &Value) -> Verdict {
     let (call, marker) = (write.call, room.standing(write.call.user()).marker);
     // Without `seq`, the head is read first.
-    let earlier = write.start.rooms.get(call.room()).filter(|earlier| earlier.epoch == room.epoch);
+    let earlier = write.room_before(room);
     let (least, most) = match call.number("seq") {
         Some(seq) => (seq, seq.max(room.removed.1)),
-        None => (earlier.map_or(0, |earlier| earlier.head()), room.head()),
+        None => (earlier.map_or(0, Room::head), room.head()),
     };
     let standing = room.standing_mut(call.user());
     standing.marker = result.has_between("seq", least.max(marker), most.max(marker))?;

@@ -17,6 +17,7 @@ use crate::forks::repeats::OPERATOR;
 use crate::json::{self, Members as _};
 use crate::people::{People, reports};
 use crate::refusals::Refusals;
+use crate::shards::Versions;
 use crate::state::{EDIT, Entry, HANDSHAKE, MESSAGE, Room, State, UsedKey};
 use crate::{Setup, Verdict, attachments, global, request, require};
 
@@ -33,21 +34,30 @@ pub(crate) struct Write<'a> {
     pub(crate) start: &'a State,
     /// The same for all shards together.
     pub(crate) tenant: &'a State,
+    /// The states of its room's shard, if it may have been sent in an earlier round.
+    pub(crate) earlier: Option<&'a Versions>,
 }
 
-impl Write<'_> {
+impl<'a> Write<'a> {
+    /// The oldest state in which the edge may have read this room for the write. `None` stands for its creation.
+    fn room_before(self, room: &Room) -> Option<&'a Room> {
+        let oldest = self.earlier.and_then(|it| it.since(self.floor).next()).unwrap_or(self.start);
+        oldest.rooms.get(self.call.room()).map(|it| &**it).filter(|it| it.epoch == room.epoch)
+    }
+
+    /// A late write, or one of the operator, can share a round with one that has changed the users.
+    pub(crate) fn people(self, state: &State) -> Rc<People> {
+        let has_newer = state.people.version > self.tenant.people.version;
+        if has_newer { &state.people } else { &self.tenant.people }.clone()
+    }
+
     /// The state at the write's op, still without its effect.
     pub(crate) fn successor(self, state: &State, result: &Value) -> Verdict<State> {
         let op = result.has_between("op", state.op.max(self.start.op + 1), u64::MAX)?;
         let time = state.time.max(result.number("time"));
-
-        // The operator's writes can share a round with one that has changed the users.
-        let has_newer = state.people.version > self.tenant.people.version;
-        let people = if has_newer { &state.people } else { &self.tenant.people }.clone();
-
-        let may_be_resent = self.answer.follows_unknown && self.call.client != OPERATOR;
-        let may_be_early = self.call.sets_state() || (self.call.method == "read" && may_be_resent);
-        Ok(State { op, time, people, may_be_early, may_be_resent, ..state.clone() })
+        let may_be_early =
+            self.call.sets_state() || (self.call.method == "read" && self.answer.follows_unknown);
+        Ok(State { op, time, people: self.people(state), may_be_early, ..state.clone() })
     }
 }
 
@@ -121,7 +131,7 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
 /// Whether a write could have an effect if it were executed in this state.
 pub(crate) fn may_execute(state: &State, setup: &Setup, call: &Call, when: When) -> bool {
     let answer = &Answer { outcome: Ok(Value::Null), follows_unknown: true };
-    let write = Write { setup, call, answer, when, floor: 0, start: state, tenant: state };
+    let write = Write { setup, call, answer, when, floor: 0, start: state, tenant: state, earlier: None };
     let mut refusals = refusals(state, write);
     setup.shares.inspect(|shares| quotas::check(state, call, *shares, &mut refusals));
 
@@ -192,7 +202,7 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
         }
         // An entry is read before it is erased. If retention removes it meanwhile, its bytes are still wiped.
         Ok(room) if call.method == "erase" => {
-            let earlier = write.start.rooms.get(call.room()).filter(|it| it.epoch == room.epoch);
+            let earlier = write.room_before(room);
             let removed = (earlier.map_or(0, |it| it.removed.0), room.removed.1);
             refusals_in(&Room { removed, ..room.clone() }, people, call, write.when)
         }
@@ -251,6 +261,7 @@ fn apply(state: &mut State, write: Write<'_>, result: &Value) -> Verdict {
         }
         "user_set" => state.people_mut().set_profile(call),
         "block" | "unblock" => state.people_mut().set_block(call),
+        "key_package_claim" if write.earlier.is_some() => state.people_mut().devices.lose_claim(call),
         name if DEVICE_WRITES.contains(&name) => {
             return state.people_mut().devices.apply(call, result, write.answer.follows_unknown);
         }
