@@ -40,6 +40,10 @@ pub(crate) struct Deletion {
     published: BTreeMap<(String, u64), Value>,
     /// The entries that it has tried to erase itself.
     contested: BTreeSet<(String, u64)>,
+    /// The rooms of the overlapping writes, once those have begun.
+    written: BTreeSet<String>,
+    /// The result of the order.
+    order: Option<Value>,
     across_fork: Option<AcrossFork>,
 }
 
@@ -50,6 +54,31 @@ fn call(method: &'static str, members: Value) -> Call {
 fn read(method: &'static str, mut members: Value) -> Call {
     members["consistency"] = "linearizable".into();
     call(method, members)
+}
+
+fn poll(user: &str) -> Call {
+    call("user_deletion", json!({"user": user}))
+}
+
+/// The calls that show what the deletion of a user has left of this state.
+fn checks(state: &State, user: &str) -> Vec<Call> {
+    let people = &state.people;
+    let profiles = Vec::from_iter([user].into_iter().chain(people.profiles.keys().map(String::as_str)));
+    let mut calls = vec![
+        call("user_export", json!({"user": user})),
+        read("devices", json!({"users": [user]})),
+        read("users", json!({"users": profiles})),
+    ];
+
+    let acting = |user: &str, call| Call { acting: Some(user.into()), ..call };
+    calls.extend(people.blocks.keys().map(|blocker| acting(blocker, read("blocks", json!({})))));
+    for room in state.rooms.keys() {
+        calls.extend(["members", "room_info", "history"].map(|it| read(it, json!({"room": room}))));
+    }
+
+    // Only a write shows that a block's copy has ended.
+    calls.extend(people.blocked_by(user).map(|it| acting(it, call("direct_open", json!({"users": [user]})))));
+    calls
 }
 
 fn without(mut state: State, user: &str, erases: bool) -> State {
@@ -74,29 +103,17 @@ fn without(mut state: State, user: &str, erases: bool) -> State {
 impl Deletion {
     /// `order` has the members of `user_delete`.
     pub(crate) fn plan(state: &State, order: Value, overlapping: Vec<Call>) -> Self {
-        let (user, erases, people) = (order.text("user").to_owned(), order["erase"] == true, &state.people);
+        let user = order.text("user").to_owned();
+        let erases = order["erase"] == true;
         let mut script = VecDeque::from([
             call("user_delete", order.clone()),
-            call("user_deletion", json!({"user": user})),
+            poll(&user),
             // A late retry starts nothing.
             call("user_delete", order),
             call("user_deletion", json!({"user": user, "after": "api.b"})),
-            call("user_export", json!({"user": user})),
-            read("devices", json!({"users": [user]})),
-            read(
-                "users",
-                json!({"users": Vec::from_iter([&user].into_iter().chain(people.profiles.keys()))}),
-            ),
         ]);
-        let acting = |user: &str, call| Call { acting: Some(user.into()), ..call };
-        script.extend(people.blocks.keys().map(|blocker| acting(blocker, read("blocks", json!({})))));
-        for room in state.rooms.keys() {
-            script.extend(["members", "room_info", "history"].map(|it| read(it, json!({"room": room}))));
-        }
-        // Only a write shows that a block's copy has ended.
-        script.extend(
-            people.blocked_by(&user).map(|it| acting(it, call("direct_open", json!({"users": [user]})))),
-        );
+        script.extend(checks(state, &user));
+
         let (before, after) = (state.clone(), without(state.clone(), &user, erases));
         Self {
             user,
@@ -110,6 +127,8 @@ impl Deletion {
             overlapping,
             published: BTreeMap::new(),
             contested: BTreeSet::new(),
+            written: BTreeSet::new(),
+            order: None,
             across_fork: None,
         }
     }
@@ -118,6 +137,7 @@ impl Deletion {
     pub(crate) fn overlap(&mut self) {
         let polls = self.script.front().is_some_and(|it| it.method == "user_deletion");
         if polls && !self.overlapping.is_empty() {
+            self.written.extend(self.overlapping.iter().map(|call| call.room().to_owned()));
             self.overlapping.drain(..).rev().for_each(|call| self.script.push_front(call));
             self.due = 0;
         }
@@ -187,9 +207,7 @@ impl Deletion {
         };
         match call.method {
             "user_delete" => {
-                if let Some(across) = &mut self.across_fork {
-                    across.order = Some((result.number("shard"), result.number("op")));
-                }
+                self.order.get_or_insert_with(|| result.clone());
                 result.has_known("duplicate", self.revoked.map(|_| true))?;
                 result.has("before", *self.revoked.get_or_insert(result.number("before")))
             }
@@ -254,12 +272,15 @@ impl Deletion {
             self.continue_with(call, "after", page["cursor"].clone());
         }
         require!(json::items(&page["blocks"]).is_empty(), "a block is left");
-        json::items(&page["rooms"])
-            .iter()
-            .try_for_each(|it| export::check_room(&self.after, &self.user, it))?;
-        json::items(&page["entries"])
-            .iter()
-            .try_for_each(|it| export::check_text(&self.after, &self.user, it))
+        for item in json::items(&page["rooms"]) {
+            self.check_rewound_room(item)
+                .unwrap_or_else(|| export::check_room(&self.after, &self.user, item))?;
+        }
+        for item in json::items(&page["entries"]) {
+            self.check_rewound_text(item)
+                .unwrap_or_else(|| export::check_text(&self.after, &self.user, item))?;
+        }
+        Ok(())
     }
 
     fn check_history(&mut self, call: &Call, page: &Value) -> Verdict {

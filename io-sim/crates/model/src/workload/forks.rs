@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use super::{CALLERS, Link, Workload};
+use super::{BACKEND, CALLERS, Link, Workload};
 use crate::auditor::Seen;
 use crate::call::{Answer, Call};
 use crate::forks::Fork;
@@ -138,14 +138,7 @@ impl Workload {
         }
 
         self.auditor.shards.follow(&self.setup.splits)?;
-        if let Some(deletion) = &mut self.deletion {
-            deletion.note_fork(fork.shard, fork.op);
-            let loses_other_writes = self.auditor.shards.ops().of(fork.shard) > fork.op;
-            if loses_other_writes || !deletion.expects_fork() {
-                self.give_up_scene("model-fork-in-deletion", now);
-            }
-        }
-
+        self.fork_deletion(fork, now)?;
         if self.deletion.is_some() {
             return Ok(());
         }
@@ -159,6 +152,26 @@ impl Workload {
             if !attempt.call.sets_state() && self.auditor.uncompared.concern(&attempt.call) {
                 self.give_up_call(client, now);
             }
+        }
+        Ok(())
+    }
+
+    /// Takes a deletion across a fork, or ends its scene.
+    fn fork_deletion(&mut self, fork: &Fork, now: u64) -> Verdict {
+        let can_be_judged = self.can_judge_deletion();
+        let Some(deletion) = &mut self.deletion else { return Ok(()) };
+        if can_be_judged && deletion.can_expect_fork() {
+            deletion.expect_fork();
+            self.clients[BACKEND].attempt.take_if(|_| deletion.is_ordered());
+        }
+        if !deletion.expects_fork() {
+            self.give_up_scene("model-fork-in-deletion", now);
+            return Ok(());
+        }
+
+        deletion.note_fork(fork, &self.auditor.shards)?;
+        if deletion.has_rewound_rooms() {
+            self.excuse("deletion-in-rewound-room");
         }
         Ok(())
     }
