@@ -12,6 +12,7 @@
 //! | `requests` | an operator's requests, as changes |
 //! | `continuity`, `recovery` | which shards have begun, and new groups for those without a quorum |
 //! | `recovery_planner` | all orders of one `tigerctl recover`, in any state of the regions |
+//! | `commands` | the decisions of `tigerctl`'s long commands |
 //! | `lost` | where two histories have parted |
 //! | `regions` | the standby region and its mirrors |
 //! | `splits` | the move of rooms to a new shard |
@@ -25,6 +26,8 @@
 pub mod agent;
 pub mod balancer;
 mod codec;
+#[doc(hidden)]
+pub mod commands;
 mod continuity;
 pub mod health;
 mod log;

@@ -8,8 +8,9 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tigerchat_core::directory::commands::{KnownMembers, NodeAnswer, Survey};
 use tigerchat_core::directory::health::Presence;
-use tigerchat_core::directory::{Directory, DirectoryLog, NodeId, NodeReport, Observed};
+use tigerchat_core::directory::{Directory, DirectoryLog, NodeId, NodeReport, Observed, Refusal};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_node::audit::statement::Action;
 use tigerchat_node::config::known_keys::KnownKeys;
@@ -53,6 +54,12 @@ impl FleetError {
     }
 }
 
+impl From<Refusal> for FleetError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal.code, refusal.cause)
+    }
+}
+
 fn explain(error: &LinkError) -> String {
     match error {
         LinkError::Refused(message) => message.clone(),
@@ -81,6 +88,31 @@ impl Seen {
     pub(crate) fn replica(&self) -> Option<&ReplicaStatus> {
         self.status.as_ref()?.replica.as_ref()
     }
+
+    fn answer(&self) -> NodeAnswer {
+        let status = self.status.as_ref();
+        let lacks_session =
+            |it: &NodeStatus| !it.is_leaving() && it.edge.as_ref().is_some_and(|edge| !edge.ready);
+        let members = self.replica().map(|it| KnownMembers {
+            voters: it.voters.clone(),
+            successors: it.successors.clone(),
+            highest: it.highest,
+        });
+
+        NodeAnswer {
+            name: self.name.clone(),
+            replica_id: self.replica_id,
+            is_up: status.is_some(),
+            version: status.map(|it| it.version.clone()).unwrap_or_default(),
+            report: self.report.clone(),
+            members,
+            lacks_session: status.is_some_and(lacks_session),
+        }
+    }
+}
+
+pub(crate) fn survey_of(nodes: &[Seen]) -> Survey {
+    Survey { nodes: nodes.iter().map(Seen::answer).collect() }
 }
 
 /// The primary of the newest view, if it is in service.

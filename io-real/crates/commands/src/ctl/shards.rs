@@ -1,31 +1,21 @@
 //! `tigerctl shards` and `tenant list`: the placement that the directory wants, with what the nodes report.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 use tigerchat_core::directory::{
-    Condition, Directory, NodeEntry, NodeState, Observed, Placed, ShardEntry, Sighting, TenantEntry,
+    Condition, Directory, NodeEntry, NodeState, Observed, Placed, ShardEntry, TenantEntry,
 };
-use tigerchat_core::order::Collect as _;
 use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_runtime::object;
 use tigerchat_runtime::stdout::printable;
 
-use super::fleet::{Fleet, FleetError, Seen};
+use super::fleet::{Fleet, FleetError, Seen, survey_of};
 use super::terminal::table;
 
 pub(crate) const NO_COORDINATOR: &str = "the directory has no leader, so changes wait: see `tigerctl status`";
 
 /// The nodes' own reports, in the form in which the coordinator has them.
 pub(crate) fn reported(directory: &Directory, nodes: &[Seen]) -> Observed {
-    let sighting = |node: &Seen| {
-        let id = directory.node_named(&node.name)?.id;
-        Some((
-            id,
-            Sighting { silent: Duration::ZERO, up_for: Some(Duration::MAX), report: node.report.clone()? },
-        ))
-    };
-    Observed { nodes: nodes.iter().filter_map(sighting).collect_map(), barred: Vec::new() }
+    survey_of(nodes).observed(directory)
 }
 
 pub(crate) fn show(fleet: &mut Fleet, as_json: bool) -> Result<(), FleetError> {

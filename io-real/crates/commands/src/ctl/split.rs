@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tigerchat_core::chat::is_room_id;
+use tigerchat_core::directory::commands::split::{self, SplitAttempt, SplitProgress};
 use tigerchat_core::directory::{Directory, SplitStage, balancer};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::map::bucket_of;
@@ -52,57 +53,40 @@ pub(super) fn run(
     }
     placement::create_directory(fleet, cluster, timeout, is_confirmed)?;
     roster::require_extended(fleet)?;
-    let (after, earlier) = (fleet.directory().highest_shard.0, open_of(fleet.directory(), tenant));
+    let attempt = SplitAttempt::new(fleet.directory(), tenant);
     let (shard, bucket) = (args.shard.unwrap_or(0), args.room.as_deref().map(bucket_of));
     let has_begun = fleet.change(&Action::TenantSplit {
         tenant: tenant.0,
-        after,
+        after: attempt.after.0,
         shard,
         bucket,
         all: args.all,
         dedicated: args.dedicated,
     })?;
-    let to = match earlier.or(open_of(fleet.directory(), tenant)) {
-        _ if has_begun => ShardId(after + 1),
-        Some(to) => to,
-        None if fleet.directory().highest_shard.0 > after => {
-            return Err(
-                invalid("the shards have changed meanwhile: check `tigerctl tenant list`".into()).into()
-            );
-        }
-        None => {
-            println!(
-                "nothing to do: {}",
-                if args.all {
-                    "the tenant has left that shard"
-                } else {
-                    "the room's bucket is alone on its shard"
-                }
-            );
-            return Ok(());
-        }
+    let Some(to) = attempt.new_shard(fleet.directory(), has_begun).map_err(FleetError::from)? else {
+        let cause = if args.all {
+            "the tenant has left that shard"
+        } else {
+            "the room's bucket is alone on its shard"
+        };
+        println!("nothing to do: {cause}");
+        return Ok(());
     };
     await_end(fleet, to, timeout)?;
     Ok(report(fleet, to)?)
-}
-
-fn open_of(directory: &Directory, tenant: TenantId) -> Option<ShardId> {
-    directory.open_split().filter(|it| it.split.tenant == tenant).map(|it| it.split.to)
 }
 
 fn cancel(fleet: &mut Fleet, tenant: TenantId, timeout: Duration) -> Result<(), FleetError> {
     if fleet.survey().iter().all(|it| it.status.is_none()) {
         fleet.require_directory()?;
     }
-    let Some(to) = open_of(fleet.directory(), tenant) else {
+    let Some(to) = split::open_of(fleet.directory(), tenant) else {
         println!("the tenant has no split in progress");
         return Ok(());
     };
     fleet.change(&Action::TenantSplitCancel { tenant: tenant.0 })?;
     await_end(fleet, to, timeout)?;
-    if fleet.directory().shards.contains_key(&to) {
-        return Err(invalid("the split has ended meanwhile, and the rooms have moved".into()));
-    }
+    split::require_cancelled(fleet.directory(), to)?;
     println!("the split is cancelled: all rooms are where they were, and the nodes delete the copies");
     Ok(())
 }
@@ -138,10 +122,12 @@ pub(super) fn await_stable_rooms(fleet: &mut Fleet, timeout: Duration) -> Result
 }
 
 fn obstacle(directory: &Directory, nodes: &[Seen], to: ShardId) -> Option<String> {
-    if directory.highest_shard < to {
-        return Some("the nodes do not know of the split yet".into());
-    }
-    let step = match directory.open_split().filter(|it| it.split.to == to)?.stage {
+    let stage = match split::progress(directory, to) {
+        SplitProgress::Unknown => return Some("the nodes do not know of the split yet".into()),
+        SplitProgress::At(stage) => stage,
+        SplitProgress::Ended => return None,
+    };
+    let step = match stage {
         SplitStage::Copying => "step 1 of 3, copying",
         SplitStage::Fencing | SplitStage::Decided => "step 2 of 3, moving",
         SplitStage::Clearing => "step 3 of 3, clearing",
@@ -160,12 +146,7 @@ fn obstacle(directory: &Directory, nodes: &[Seen], to: ShardId) -> Option<String
 
 fn report(fleet: &mut Fleet, to: ShardId) -> Result<(), FleetError> {
     let (nodes, directory) = (fleet.survey(), fleet.directory());
-    let Some(split) = directory.splits().iter().find(|it| it.to == to) else {
-        return Err(FleetError::Refused(
-            ErrorCode::SplitCancelled,
-            format!("the split was cancelled, because {}", directory.split_failure()),
-        ));
-    };
+    let split = split::require_moved(directory, to)?;
     println!(
         "the buckets {} have moved from shard {} to shard {}",
         directory.buckets_on(split.tenant, to),

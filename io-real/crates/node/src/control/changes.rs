@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tigerchat_core::directory::agent::{Agent, Outcome, Proposal};
+use tigerchat_core::directory::commands::split;
 use tigerchat_core::directory::{
     self, Directory, NodeEntry, NodeId, NodeState, RegionRequest, Request, Settings, SplitPart,
 };
@@ -152,8 +153,7 @@ fn request(agent: &Agent, action: &Action, given: Option<Request>) -> Result<Opt
             let id = check_tenant(directory, tenant, &name)?;
             Request::CreateTenant { id, name, shards: shards as usize, is_dedicated: dedicated }
         }
-        Action::TenantSplit { after, .. } if after > highest => return Err(not_coordinating()),
-        Action::TenantSplit { after, .. } if after < highest => return Ok(None),
+        Action::TenantSplit { after, .. } if !split::is_due(directory, ShardId(after))? => return Ok(None),
         Action::TenantSplit { tenant, shard, bucket, all, dedicated, .. } => {
             let part = if all { SplitPart::All(ShardId(shard)) } else { SplitPart::Half(ShardId(shard)) };
             Request::Split {

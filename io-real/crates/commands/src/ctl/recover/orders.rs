@@ -1,140 +1,101 @@
 //! The orders that recover the directory or a shard, and the wait for their new groups.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use data_encoding::BASE64;
 use serde_json::Value;
-use tigerchat_core::directory::{DirectoryLog, ForkSource, Recovery, RecoveryPlanner, Refusal};
+use tigerchat_core::directory::commands::recover::{
+    Candidate, Location, NewGroup, RecoveryPlan, RecoveryTask,
+};
+use tigerchat_core::directory::commands::{Survey, title};
+use tigerchat_core::directory::{DirectoryLog, Recovery};
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::shard::lineage::{ForkPlan, Survivor};
-use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
-use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
+use tigerchat_core::shard::lineage::Survivor;
+use tigerchat_core::shard::map::DIRECTORY;
+use tigerchat_core::types::{ClusterId, ShardId};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_node::audit::statement::Action;
-use tigerchat_node::control::protocol::{NodeStatus, Request};
+use tigerchat_node::backup::restore::Backup;
+use tigerchat_node::control::protocol::Request;
 use tigerchat_node::recovery::order::Order;
 use tigerchat_runtime::clock::system_time;
 use tigerchat_runtime::crypto::entropy;
+use tigerchat_runtime::error::Failure;
 
-use super::Step;
-use super::choice::{Candidate, Location};
-use super::survey::{self, title};
-use crate::ctl::fleet::{Fleet, FleetError, Seen};
+use crate::backup::upload;
+use crate::ctl::backup::fetch_survivor;
+use crate::ctl::fleet::{Fleet, FleetError, survey_of};
 use crate::ctl::shards::reported;
+use crate::ctl::terminal::Progress;
+use crate::scratch::temporary_folder;
 
 /// Bytes of the directory's log in one request.
 const PIECE: usize = 256 * 1024;
 
-fn new_id() -> ClusterId {
+pub(super) fn new_id() -> ClusterId {
     ClusterId(u128::from_le_bytes(entropy()))
 }
 
-fn unix_seconds() -> u64 {
+pub(super) fn unix_seconds() -> u64 {
     system_time().as_secs()
 }
 
-pub(super) fn impossible(cause: String) -> FleetError {
+fn impossible(cause: String) -> FleetError {
     FleetError::Refused(ErrorCode::RecoveryImpossible, cause)
 }
 
-fn refused(refusal: Refusal) -> FleetError {
-    FleetError::Refused(refusal.code, refusal.cause)
-}
-
-/// `None` in a cluster without a directory.
-pub(super) fn planner(
-    fleet: &Fleet,
-    nodes: &[Seen],
-    lost: &[ShardId],
-) -> Result<Option<RecoveryPlanner>, FleetError> {
-    if !fleet.directory().exists() {
-        return Ok(None);
+pub(super) fn carry_out(
+    fleet: &mut Fleet,
+    survey: &Survey,
+    plan: &RecoveryPlan,
+    mut backups: BTreeMap<ShardId, Backup>,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    for (task, group) in plan.tasks() {
+        let order = Order::new(&group.plan, group.nodes.clone(), group.generation);
+        match task {
+            RecoveryTask::Upload => deliver(fleet, group, &mut backups)?,
+            RecoveryTask::OrderDirectory => order_directory(fleet, &order, &plan.log)?,
+            RecoveryTask::OrderShard => _ = fleet.change(&Action::Recover { order, directory: None })?,
+            RecoveryTask::OrderSingleShard => order_single_shard(fleet, survey, &order)?,
+            RecoveryTask::Await => wait(fleet, group, timeout)?,
+            RecoveryTask::Report => report(group),
+        }
     }
-    let observed = reported(fleet.directory(), nodes);
-    RecoveryPlanner::new(fleet.config.cluster, fleet.log().clone(), observed, lost, new_id(), unix_seconds())
-        .map(Some)
-        .map_err(refused)
+    Ok(())
 }
 
-/// See [`RecoveryOrders`](tigerchat_core::directory::RecoveryOrders).
-pub(super) struct Orders {
-    pub(super) directory: Option<Order>,
-    log: DirectoryLog,
-    /// One for each step.
-    pub(super) shards: Vec<Order>,
-}
-
-impl Orders {
-    pub(super) fn plan(
-        fleet: &mut Fleet,
-        nodes: &[Seen],
-        planner: Option<RecoveryPlanner>,
-        steps: &[Step],
-    ) -> Result<Self, FleetError> {
-        require_support(nodes, steps)?;
-        let Some(mut planner) = planner else {
-            let order = plan_single_shard(fleet, nodes, steps[0].source.as_ref())?;
-            return Ok(Self { directory: None, log: DirectoryLog::default(), shards: vec![order] });
-        };
-
-        let directory = fleet.directory();
-        for step in steps {
-            let source = match &step.source {
-                Some(Candidate { location: Location::InPlace { node }, survivor, .. }) => {
-                    ForkSource::InPlace(directory.node_named(node).expect("it can host").id, survivor)
-                }
-                Some(other) => ForkSource::Upload(&other.survivor),
-                None => ForkSource::Empty,
-            };
-            planner.add(step.shard, new_id(), source).map_err(refused)?;
-        }
-
-        let planned = planner.finish().map_err(refused)?;
-        Ok(Self {
-            directory: planned.directory.map(|it| Order::of(&it, directory)),
-            shards: planned.shards.iter().map(|it| Order::of(it, directory)).collect(),
-            log: planned.log,
-        })
-    }
-
-    pub(super) fn give(
-        &self,
-        fleet: &mut Fleet,
-        nodes: &[Seen],
-        timeout: Duration,
-    ) -> Result<(), FleetError> {
-        if !self.log.directory().exists() {
-            return order_single_shard(fleet, nodes, &self.shards[0]);
-        }
-        if let Some(order) = &self.directory {
-            order_directory(fleet, order, &self.log)?;
-            wait(fleet, order, nodes, timeout)?;
-        }
-        for order in &self.shards {
-            fleet.change(&Action::Recover { order: order.clone(), directory: None })?;
-        }
-        Ok(())
-    }
-}
-
-/// Version 0.1.2 recovers a shard only from its own backup, or from a file that stays on its node.
-fn require_support(nodes: &[Seen], steps: &[Step]) -> Result<(), FleetError> {
-    let is_new = |step: &&Step| {
-        step.source
-            .as_ref()
-            .is_none_or(|it| it.of != step.shard || matches!(it.location, Location::Remote { .. }))
+/// Sends a shard's source to the first node of its new group, which makes a data file of it.
+fn deliver(
+    fleet: &mut Fleet,
+    group: &NewGroup,
+    backups: &mut BTreeMap<ShardId, Backup>,
+) -> Result<(), Failure> {
+    let Candidate { location, of, survivor } = group.source.as_ref().expect("an upload has a source");
+    let Location::Remote { node, file } = location else {
+        return send_backup(fleet, group, backups.get_mut(of).expect("it was verified"));
     };
-    let is_old = |node: &&Seen| {
-        node.replica_id.is_some() && node.status.as_ref().is_some_and(|it| it.version == "0.1.2")
-    };
-    match steps.iter().find(is_new).zip(nodes.iter().find(is_old)) {
-        Some((step, node)) => Err(impossible(format!(
-            "version 0.1.2 cannot recover {} in this way: upgrade node {} first",
-            title(step.shard),
-            node.name
-        ))),
-        None => Ok(()),
+
+    let folder = temporary_folder(fleet.config.values.folder())?;
+    let mut backup = fetch_survivor(fleet, node, *of, file, folder.path())?;
+    let tip = backup.verify()?;
+    if (tip.view, tip.head) != (survivor.view, survivor.head) {
+        let cause = format!(
+            "{file} on node {node} is still being written, so nothing was changed: repeat the command"
+        );
+        return Err(impossible(cause).into());
     }
+    send_backup(fleet, group, &mut backup)
+}
+
+fn send_backup(fleet: &mut Fleet, group: &NewGroup, backup: &mut Backup) -> Result<(), Failure> {
+    backup.set_shard(group.shard());
+    let mut progress = Progress::new();
+    for remote in fleet.remotes.iter_mut().filter(|remote| remote.name == group.nodes[0]) {
+        upload::send(remote, backup, &mut |text| progress.show(text))?;
+    }
+    Ok(())
 }
 
 /// Gives the directory a new group in this node's region.
@@ -149,7 +110,7 @@ pub(in crate::ctl) fn recover_directory(fleet: &mut Fleet, node: &str) -> Result
     let first = (host.id, &Survivor::default());
     let planned =
         Recovery::plan(directory, &reported(directory, &nodes), (DIRECTORY, new_id()), first, unix_seconds());
-    let mut recovery = planned.map_err(refused)?;
+    let mut recovery = planned?;
     recovery.plan.source = None;
     order_directory(fleet, &Order::of(&recovery, directory), &log)
 }
@@ -170,47 +131,11 @@ fn order_directory(fleet: &mut Fleet, order: &Order, log: &DirectoryLog) -> Resu
     Ok(())
 }
 
-fn plan_single_shard(
-    fleet: &mut Fleet,
-    nodes: &[Seen],
-    source: Option<&Candidate>,
-) -> Result<Order, FleetError> {
-    let location = source.map(|it| &it.location);
-    let first = if let Some(Location::InPlace { node }) = location {
-        node
-    } else {
-        let host = nodes.iter().find(|node| node.replica_id.is_some() && node.status.is_some());
-        &host.expect("the survey has found one").name
-    };
-
-    let members = nodes.iter().filter_map(Seen::replica).max_by_key(|it| it.highest);
-    // A node whose replica was removed, or is only a standby, gets no vote by a recovery.
-    let votes = |id: u16| {
-        members.is_none_or(|it| {
-            it.voters.is_empty() || id > it.highest || it.voters.contains(&id) || it.successors.contains(&id)
-        })
-    };
-    let others = nodes.iter().filter(|node| node.name != *first && node.replica_id.is_some_and(votes));
-    let names: Vec<String> = [first].into_iter().chain(others.map(|node| &node.name)).cloned().collect();
-    let (earlier, highest) =
-        (survey::earlier_forks(fleet, FIRST_SHARD), ReplicaId(fleet.config.next_replica()));
-    let survivor = source.map(|it| it.survivor).unwrap_or_default();
-    let plan = ForkPlan::new((FIRST_SHARD, new_id()), &survivor, highest, names.len() as u8, &earlier);
-    let mut plan =
-        plan.ok_or_else(|| impossible("expected unused replica ids, and at most 7 voters".into()))?;
-    match location {
-        Some(Location::InPlace { .. }) => {}
-        Some(_) => plan.source = None,
-        None => plan.source = Some(plan.first),
-    }
-    Ok(Order::new(&plan, names, unix_seconds()))
-}
-
-fn order_single_shard(fleet: &mut Fleet, nodes: &[Seen], order: &Order) -> Result<(), FleetError> {
+fn order_single_shard(fleet: &mut Fleet, survey: &Survey, order: &Order) -> Result<(), FleetError> {
     let first = &order.nodes[0];
     let action = Action::Recover { order: order.clone(), directory: None };
     fleet.act::<bool>(first, action.clone(), drop)?;
-    for node in nodes.iter().filter(|node| node.name != *first && node.status.is_some()) {
+    for node in survey.nodes.iter().filter(|node| node.name != *first && node.is_up) {
         // A node that misses this learns it from the source.
         let _ = fleet.act::<bool>(&node.name, action.clone(), drop);
     }
@@ -221,35 +146,24 @@ fn order_single_shard(fleet: &mut Fleet, nodes: &[Seen], order: &Order) -> Resul
     Ok(())
 }
 
-/// Waits until the new group has a leader, and a voter on each of its nodes that was up. Returns the others.
-pub(super) fn wait(
-    fleet: &mut Fleet,
-    order: &Order,
-    before: &[Seen],
-    timeout: Duration,
-) -> Result<Vec<String>, FleetError> {
-    let was_up = |name: &&String| before.iter().any(|node| node.name == **name && node.status.is_some());
-    let (shard, copies) = (ShardId(order.shard), order.nodes.iter().filter(was_up).count());
-    fleet.poll(timeout, &mut |fleet| {
-        let nodes = fleet.survey();
-        let reports = survey::reports(fleet, &nodes, shard);
-        Ok(match reports.iter().find(|it| it.id.0 >= order.first && it.leads_for.is_some()) {
-            None => {
-                Some(format!("{} starts on node {}, whose log shows any error", title(shard), order.nodes[0]))
-            }
-            Some(leader) if leader.voters.len() < copies => {
-                Some(format!("{} serves, and has {} of {copies} copies", title(shard), leader.voters.len()))
-            }
-            // Without a directory the nodes restart, and their edges need a new session.
-            Some(_) => {
-                let lacks_session =
-                    |it: &NodeStatus| !it.is_leaving() && it.edge.as_ref().is_some_and(|edge| !edge.ready);
-                let waiting = nodes.iter().find(|node| node.status.as_ref().is_some_and(lacks_session));
-                waiting
-                    .filter(|_| !fleet.directory().exists())
-                    .map(|node| format!("the edge of node {} connects", node.name))
-            }
-        })
-    })?;
-    Ok(order.nodes.iter().filter(|name| !was_up(name)).cloned().collect())
+fn wait(fleet: &mut Fleet, group: &NewGroup, timeout: Duration) -> Result<(), FleetError> {
+    let mut look = |fleet: &mut Fleet| {
+        let survey = survey_of(&fleet.survey());
+        Ok(group.obstacle(fleet.directory(), &survey))
+    };
+    fleet.poll(timeout, &mut look).map(drop)
+}
+
+fn report(group: &NewGroup) {
+    let name = title(group.shard());
+    if group.down.is_empty() {
+        println!("{name} is recovered");
+    } else {
+        println!(
+            "{name} is recovered, with {} of {} copies until {} are started or replaced",
+            group.copies(),
+            group.nodes.len(),
+            group.down.join(", ")
+        );
+    }
 }

@@ -1,0 +1,78 @@
+//! The recovery of a cluster without a directory, which no simulation run has.
+
+use alloc::vec;
+use core::convert::Infallible;
+
+use super::*;
+use crate::directory::commands::{KnownMembers, NodeAnswer};
+use crate::shard::map::FIRST_SHARD;
+
+/// Nodes without files, and perhaps a backup.
+struct Wiped(Option<Survivor>);
+
+impl Inquiry for Wiped {
+    type Error = Infallible;
+
+    fn files(&mut self, _: ShardId) -> Result<Vec<StoredFile>, Infallible> {
+        Ok(Vec::new())
+    }
+
+    fn backup(&mut self, _: ShardId) -> Result<Option<Survivor>, Infallible> {
+        Ok(self.0)
+    }
+
+    fn single_shard_forks(&mut self) -> Vec<ForkPlan> {
+        Vec::new()
+    }
+
+    fn random_id(&mut self) -> ClusterId {
+        ClusterId(9)
+    }
+
+    fn unix_seconds(&self) -> u64 {
+        1
+    }
+
+    fn show(&mut self, _: Finding<'_>) {}
+}
+
+/// Of three voters and a standby, only `n1` answers.
+fn plan(version: &str, backup: Option<Survivor>, empty: &[ShardId]) -> Result<RecoveryPlan, Refusal> {
+    let silent =
+        |id: u16| NodeAnswer { name: format!("n{id}"), replica_id: Some(id), ..NodeAnswer::default() };
+    let members = Some(KnownMembers { voters: vec![0, 1, 2], successors: Vec::new(), highest: 3 });
+    let up = NodeAnswer { is_up: true, version: version.into(), members, ..silent(1) };
+    let situation = Situation {
+        cluster: ClusterId(1),
+        log: &DirectoryLog::default(),
+        survey: &Survey { nodes: vec![silent(0), up, silent(2), silent(3)] },
+        lost: &[FIRST_SHARD],
+        empty,
+        reclaim: None,
+        saved_directory: None,
+        next_replica: ReplicaId(4),
+    };
+    situation.plan(&mut Wiped(backup)).map_err(|PlanError::Refused(objection)| objection.into())
+}
+
+#[test]
+fn a_standby_gets_no_vote_and_a_node_that_answers_comes_first() {
+    let plan = plan("0.1.3", None, &[FIRST_SHARD]).unwrap();
+    assert_eq!(plan.shards[0].nodes, ["n1", "n0", "n2"]);
+    assert_eq!(plan.shards[0].down, ["n0", "n2"]);
+}
+
+#[test]
+fn a_backup_is_uploaded_before_the_order() {
+    use RecoveryTask::{Await, OrderSingleShard, Report, Upload};
+
+    let plan = plan("0.1.2", Some(Survivor::default()), &[]).unwrap();
+    let tasks = Vec::from_iter(plan.tasks().into_iter().map(|(task, _)| task));
+    assert_eq!(tasks, [Upload, OrderSingleShard, Await, Report]);
+}
+
+#[test]
+fn an_empty_restart_is_refused_while_a_node_cannot_follow_it() {
+    let refusal = plan("0.1.2", None, &[FIRST_SHARD]).unwrap_err();
+    assert_eq!(refusal.cause, "version 0.1.2 cannot recover shard 1 in this way: upgrade node n1 first");
+}

@@ -1,0 +1,75 @@
+//! What an operator learns by asking every node for its status.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::directory::{Directory, NodeReport, Observed, ReplicaReport, Sighting, quorum_answers};
+use crate::order::Collect as _;
+use crate::types::ShardId;
+
+/// The members of a cluster's only shard, as one replica knows them.
+#[derive(Clone, Debug, Default)]
+pub struct KnownMembers {
+    pub voters: Vec<u16>,
+    /// The standbys that replace a voter.
+    pub successors: Vec<u16>,
+    pub highest: u16,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct NodeAnswer {
+    pub name: String,
+    /// Its replica id according to the configuration. An edge-only node has none.
+    pub replica_id: Option<u16>,
+    /// Whether it has answered. The fields below are empty otherwise.
+    pub is_up: bool,
+    /// The product version.
+    pub version: String,
+    pub report: Option<NodeReport>,
+    pub members: Option<KnownMembers>,
+    /// Its edge should serve, and is not ready.
+    pub lacks_session: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    pub nodes: Vec<NodeAnswer>,
+}
+
+impl Survey {
+    #[must_use]
+    pub fn observed(&self, directory: &Directory) -> Observed {
+        let sighting = |node: &NodeAnswer| {
+            let id = directory.node_named(&node.name)?.id;
+            let report = node.report.clone()?;
+            Some((id, Sighting { silent: Duration::ZERO, up_for: Some(Duration::MAX), report }))
+        };
+        Observed { nodes: self.nodes.iter().filter_map(sighting).collect_map(), barred: Vec::new() }
+    }
+
+    #[must_use]
+    pub fn is_up(&self, name: &str) -> bool {
+        self.nodes.iter().any(|node| node.name == name && node.is_up)
+    }
+
+    /// The nodes that answer and can have replicas.
+    pub(super) fn hosts(&self) -> impl Iterator<Item = &NodeAnswer> {
+        self.nodes.iter().filter(|node| node.replica_id.is_some() && node.is_up)
+    }
+
+    /// The reports of a shard's current replicas.
+    pub(super) fn reports(&self, directory: &Directory, shard: ShardId) -> Vec<&ReplicaReport> {
+        let entry = directory.shards.get(&shard);
+        let all = self.nodes.iter().flat_map(|node| &node.report).flat_map(|report| &report.replicas);
+        all.filter(|it| it.shard == shard && entry.is_none_or(|entry| entry.replica(it.id).is_some()))
+            .collect()
+    }
+
+    pub(super) fn can_elect(&self, directory: &Directory, shard: ShardId) -> bool {
+        match directory.shards.get(&shard) {
+            Some(entry) => directory.can_elect(&self.observed(directory), entry),
+            None => quorum_answers(self.reports(directory, shard).into_iter()),
+        }
+    }
+}
