@@ -1,6 +1,8 @@
 //! The record of a run that checkers and traces read.
 
 mod blocks;
+#[doc(hidden)]
+pub mod conclusions;
 pub(crate) mod directory;
 pub(crate) mod disk_audit;
 pub(crate) mod durability;

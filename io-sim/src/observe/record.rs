@@ -11,6 +11,7 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ReplicaId, ShardId, TenantId};
 use tigerchat_core::wire::entry::Digest;
 
+use super::conclusions::Conclusion;
 use super::histories::Branch;
 use super::history::{Final, What};
 use super::reconciliation::Reconciliation;
@@ -354,6 +355,8 @@ pub enum Record {
     /// A `Shard`, `ShardEnd` or `Decided` of the history with this number. Those of a first history stand alone.
     #[doc(hidden)]
     InHistory(usize, Box<Record>),
+    #[doc(hidden)]
+    Concluded(Conclusion),
 }
 
 impl Record {

@@ -2,15 +2,21 @@
 
 use std::time::Duration;
 
+use tigerchat_core::directory::agent::{Outcome, Proposal};
 use tigerchat_core::directory::{
-    DirectoryLog, NodeId, NodeState, Observed, Placed, Recovery, Request, ShardEntry, Sighting,
+    Directory, DirectoryLog, NodeId, NodeState, Observed, Placed, Recovery, Refusal, Request, ShardEntry,
+    Sighting,
 };
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::vsr::replica::Status;
 
 use crate::observe::record::Record;
 use crate::world::World;
 use crate::world::clock::wall;
 use crate::world::network::Place;
+
+/// How long one request waits for its change.
+const DECIDED_WITHIN: Duration = Duration::from_millis(500);
 
 impl World<'_> {
     /// The Unix time on the operator's machine, which has the cluster's time source.
@@ -48,6 +54,46 @@ impl World<'_> {
         self.record(Record::Note(format!("the operator wants {request:?}")));
         self.plan_turn(host, self.now);
         Err(format!("{request:?} is proposed"))
+    }
+
+    /// Repeats a request until a coordinator answers whether this attempt has changed the directory, or refuses it
+    /// permanently. Each coordinator first checks that it `is_due`. `None` if the run has stopped.
+    pub(crate) fn change_directory(
+        &mut self,
+        request: &Request,
+        is_due: impl Fn(&Directory) -> Result<bool, Refusal>,
+    ) -> Option<Result<bool, Refusal>> {
+        self.retry_step(|world| {
+            let newest = world.cluster.seen.directory.position();
+            let host = world.newest_coordinator().ok_or("no node coordinates")?;
+            let agent = world.agent_mut(host).expect("it coordinates");
+            if agent.directory().position() > newest {
+                return Err("the coordinator stores its directory".into());
+            }
+
+            match is_due(agent.directory())
+                .and_then(|is_due| if is_due { agent.request(request) } else { Ok(None) })
+            {
+                Ok(None) => Ok(Ok(false)),
+                Ok(Some(proposal)) => {
+                    world.record(Record::Note(format!("the operator wants {request:?}")));
+                    let is_committed = world.await_outcome(host, &proposal) == Some(Outcome::Committed);
+                    if is_committed { Ok(Ok(true)) } else { Err(format!("{request:?} is proposed")) }
+                }
+                Err(refusal) if refusal.code == ErrorCode::DirectoryUnavailable => {
+                    Err(format!("{request:?}: {refusal}"))
+                }
+                Err(refusal) => Ok(Err(refusal)),
+            }
+        })
+    }
+
+    /// `None` if the coordinator has crashed.
+    fn await_outcome(&mut self, host: Place, proposal: &Proposal) -> Option<Outcome> {
+        let outcome = |world: &Self| Some(world.agent(host)?.outcome(proposal));
+        self.plan_turn(host, self.now);
+        self.run_while(self.now.after(DECIDED_WITHIN), |world| outcome(world) == Some(Outcome::Pending));
+        outcome(self)
     }
 
     /// Repeats a request until the newest directory is as it asks.

@@ -10,6 +10,7 @@ pub(crate) mod membership;
 pub(crate) mod placement;
 mod purge;
 pub(crate) mod reconcile;
+pub(crate) mod recover;
 pub(crate) mod retention;
 mod rivals;
 mod rolling;

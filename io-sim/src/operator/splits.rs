@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use tigerchat_core::directory::{Request, SplitPart, SplitStage};
+use tigerchat_core::directory::commands::split::{self, SplitAttempt, SplitProgress};
+use tigerchat_core::directory::{Directory, Request, SplitPart, SplitStage};
 use tigerchat_core::shard::map::bucket_of;
 use tigerchat_core::types::{ShardId, TenantId};
 
 use crate::faults::cluster::EXISTING;
 use crate::faults::mix::{Operation, Workload};
+use crate::observe::conclusions::Conclusion;
+use crate::observe::record::Record;
 use crate::observe::tally::Tally;
 use crate::run::operations::LOOK;
 use crate::workload::notices::Notice;
@@ -15,8 +18,9 @@ use crate::workload::residents;
 use crate::world::World;
 use crate::world::random::{Ppm, Random};
 
-/// The chance that the operator cancels a first attempt.
-const CANCELS: Ppm = 200_000;
+/// The chance that the operator cancels a first attempt, at one of these stages. The last is too late.
+const CANCELS: Ppm = 300_000;
+const CANCELLED_AT: [SplitStage; 3] = [SplitStage::Copying, SplitStage::Fencing, SplitStage::Decided];
 /// Faults make a split cancel itself, and the operator then repeats it.
 const ATTEMPTS_MAX: u32 = 4;
 /// The chance that a tenant is chosen among those of the workloads, and not among the residents'.
@@ -29,12 +33,14 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 const STAGES: [SplitStage; 4] =
     [SplitStage::Copying, SplitStage::Fencing, SplitStage::Decided, SplitStage::Clearing];
 
-/// A split that has been announced. It may yet be cancelled, or lost in a fork.
+/// A split that its command waits for. It may yet be cancelled, or lost in a fork.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BegunSplit {
     tenant: TenantId,
-    /// The number of splits that the directory had before.
-    earlier: usize,
+    /// The new shard, according to the command.
+    to: ShardId,
+    /// For the checker, the highest shard before the command.
+    after: ShardId,
 }
 
 impl World<'_> {
@@ -59,50 +65,75 @@ impl World<'_> {
     }
 
     fn split(&mut self, tenant: TenantId, random: &mut Random) -> Option<()> {
-        let split = self.announce_split(tenant);
+        self.announce(Notice::Begun(Operation::Split));
+        let mut has_moved = false;
         for attempt in 0..ATTEMPTS_MAX {
-            self.begin_split(tenant, random)?;
+            let begun = self.begin_split(tenant, random)?;
             if attempt == 0 && random.chance(CANCELS) {
-                self.await_stage(*random.pick(&STAGES[..2]))?;
+                self.await_stage(*random.pick(&CANCELLED_AT))?;
                 self.run_for(random.duration(&(Duration::ZERO..=LOOK)));
-                // It is refused if the rooms have moved meanwhile.
-                _ = self.submit(&Request::CancelSplit(tenant));
+                self.cancel_split(begun)?;
             }
 
-            self.await_end_of_split()?;
-            if self.has_moved_rooms(split) {
+            has_moved = self.conclude_split(begun)?;
+            if has_moved {
                 break;
             }
         }
-        self.finish_split(split)
+        self.end_split(tenant, has_moved);
+        Some(())
+    }
+
+    /// `tigerctl tenant split --cancel`.
+    fn cancel_split(&mut self, begun: BegunSplit) -> Option<()> {
+        let Some(to) = split::open_of(&self.cluster.seen.directory, begun.tenant) else { return Some(()) };
+        if let Err(refusal) = self.change_directory(&Request::CancelSplit(begun.tenant), |_| Ok(true))? {
+            self.record(Record::Note(format!("the cancellation is refused: {refusal}")));
+            return Some(());
+        }
+
+        self.await_end_of_split(to)?;
+        self.record_split(begun, split::require_cancelled(&self.cluster.seen.directory, to).is_err());
+        Some(())
     }
 
     /// Begins a split, and returns at a random stage. [`Self::finish_split`] must follow.
     pub(crate) fn split_partly(&mut self, random: &mut Random) -> Option<BegunSplit> {
         let tenant = self.choose_tenant(random);
-        let split = self.announce_split(tenant);
-        self.begin_split(tenant, random)?;
+        self.announce(Notice::Begun(Operation::Split));
+        let split = self.begin_split(tenant, random)?;
         self.await_stage(*random.pick(&STAGES))?;
         self.run_for(random.duration(&(Duration::ZERO..=LOOK)));
         Some(split)
     }
 
-    pub(crate) fn finish_split(&mut self, split: BegunSplit) -> Option<()> {
-        self.await_end_of_split()?;
-        self.end_operation(Operation::Split, Some(split.tenant));
-        if self.has_moved_rooms(split) {
-            self.tally(Tally::Operated(Operation::Split, Some(split.tenant)));
+    pub(crate) fn finish_split(&mut self, begun: BegunSplit) -> Option<()> {
+        let has_moved = self.conclude_split(begun)?;
+        // A fork of the directory may have lost the end of an earlier split.
+        if let Some(open) = self.cluster.seen.directory.open_split() {
+            self.await_end_of_split(open.split.to)?;
         }
+        self.end_split(begun.tenant, has_moved);
         Some(())
     }
 
-    fn announce_split(&mut self, tenant: TenantId) -> BegunSplit {
-        self.announce(Notice::Begun(Operation::Split));
-        BegunSplit { tenant, earlier: self.cluster.seen.directory.splits().len() }
+    /// Waits until the command returns. The result is whether it reports that the rooms have moved.
+    fn conclude_split(&mut self, begun: BegunSplit) -> Option<bool> {
+        self.await_end_of_split(begun.to)?;
+        let has_moved = split::require_moved(&self.cluster.seen.directory, begun.to).is_ok();
+        self.record_split(begun, has_moved);
+        Some(has_moved)
     }
 
-    fn has_moved_rooms(&self, split: BegunSplit) -> bool {
-        self.cluster.seen.directory.splits().len() > split.earlier
+    fn record_split(&mut self, BegunSplit { tenant, after, .. }: BegunSplit, has_moved: bool) {
+        self.record(Record::Concluded(Conclusion::SplitEnded { tenant, after, has_moved }));
+    }
+
+    fn end_split(&mut self, tenant: TenantId, has_moved: bool) {
+        self.end_operation(Operation::Split, Some(tenant));
+        if has_moved {
+            self.tally(Tally::Operated(Operation::Split, Some(tenant)));
+        }
     }
 
     /// The tenant at which an operation is aimed.
@@ -157,34 +188,71 @@ impl World<'_> {
         }
     }
 
-    fn begin_split(&mut self, tenant: TenantId, random: &mut Random) -> Option<()> {
-        let begun = self.cluster.seen.split_shards.len();
-        self.retry_step(|world| {
-            if world.cluster.seen.split_shards.len() > begun {
-                return Ok(());
+    /// Gives the command until it has a split to wait for.
+    fn begin_split(&mut self, tenant: TenantId, random: &mut Random) -> Option<BegunSplit> {
+        let after = self.cluster.seen.directory.highest_shard;
+        let begun = self.retry_step(|world| {
+            let attempt = SplitAttempt::new(&world.cluster.seen.directory, tenant);
+            let request =
+                Request::Split { tenant, part: world.choose_part(tenant, random), is_dedicated: false };
+            let answer =
+                world.change_directory(&request, |directory| split::is_due(directory, attempt.after));
+
+            let directory = &world.cluster.seen.directory;
+            match answer
+                .ok_or("the run has stopped")?
+                .and_then(|has_begun| attempt.new_shard(directory, has_begun))
+            {
+                Ok(Some(to)) => Ok(BegunSplit { tenant, to, after }),
+                Ok(None) => {
+                    world.record(Record::Concluded(Conclusion::SplitEnded {
+                        tenant,
+                        after,
+                        has_moved: false,
+                    }));
+                    Err(format!("{request:?} has nothing to move"))
+                }
+                // The shards have changed meanwhile, and the tenant's list shows that this split has done it.
+                Err(refusal) => match directory.splits().last().filter(|it| it.to > after) {
+                    Some(made) => Ok(BegunSplit { tenant, to: made.to, after }),
+                    None => Err(format!("{request:?}: {refusal}")),
+                },
             }
-            let part = world.choose_part(tenant, random);
-            world.submit(&Request::Split { tenant, part, is_dedicated: false })?;
-            Err(format!("{part:?} has nothing to move"))
-        })
+        })?;
+
+        self.await_progress(begun.to, SplitProgress::Unknown)?;
+        Some(begun)
     }
 
     /// Returns as soon as the open split has reached or passed a stage.
     fn await_stage(&mut self, stage: SplitStage) -> Option<()> {
-        let is_earlier =
-            |world: &Self| world.cluster.seen.directory.open_split().is_some_and(|it| it.stage < stage);
-        let timer = self.begin_step();
-        while is_earlier(self) {
-            self.check_step(&timer, &format!("the split's stage {stage:?}")).then_some(())?;
-            self.run_while(self.now.after(LOOK), is_earlier);
-        }
-        Some(())
+        let is_earlier = |directory: &Directory| directory.open_split().is_some_and(|it| it.stage < stage);
+        self.await_split(&format!("the split's stage {stage:?}"), is_earlier)
     }
 
     /// Each stage is a step of its own, so that it begins under faults.
-    fn await_end_of_split(&mut self) -> Option<()> {
-        STAGES.into_iter().try_for_each(|stage| self.await_stage(stage))?;
-        self.await_step("the split's end", |world| world.cluster.seen.directory.open_split().is_none())
-            .then_some(())
+    fn await_end_of_split(&mut self, to: ShardId) -> Option<()> {
+        loop {
+            match split::progress(&self.cluster.seen.directory, to) {
+                SplitProgress::Ended => return Some(()),
+                progress => self.await_progress(to, progress)?,
+            }
+        }
+    }
+
+    /// Returns as soon as the command sees other progress than this.
+    fn await_progress(&mut self, to: ShardId, old: SplitProgress) -> Option<()> {
+        self.await_split(&format!("the split's progress is {old:?}"), |directory| {
+            split::progress(directory, to) == old
+        })
+    }
+
+    fn await_split(&mut self, obstacle: &str, is_waiting: impl Fn(&Directory) -> bool) -> Option<()> {
+        let timer = self.begin_step();
+        while is_waiting(&self.cluster.seen.directory) {
+            self.check_step(&timer, obstacle).then_some(())?;
+            self.run_while(self.now.after(LOOK), |world| is_waiting(&world.cluster.seen.directory));
+        }
+        Some(())
     }
 }

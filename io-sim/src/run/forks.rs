@@ -79,6 +79,10 @@ impl World<'_> {
 
     /// The last op beyond the plan's own that the old history has executed, and that the source's file has too.
     fn last_kept_op(&self, directory: &Directory, plan: &ForkPlan) -> Option<u64> {
+        if plan.source.is_none() {
+            return self.cluster.operations.uploads.get(&(plan.fork.shard, plan.first)).map(|it| it.head());
+        }
+
         let (source, file) = self.read_fork_source(directory, plan)?;
         let uncertain = plan.fork.op + 1..=file.executed();
         let tail = file.log().map(|(header, ..)| header).filter(|it| uncertain.contains(&it.op.get()));

@@ -2,15 +2,16 @@
 //!
 //! Invariant: every operation ends before healing. The plan's faults continue meanwhile, unless they starve a step.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use tigerchat_core::types::{Instant, TenantId};
+use tigerchat_core::types::{Instant, ReplicaId, ShardId, TenantId};
 
 use crate::faults::cluster::Setup;
 use crate::faults::mix::Operation;
 use crate::observe::record::Record;
+use crate::operator::backup::shard::ShardBackup;
 use crate::workload::notices::Notice;
 use crate::world::World;
 use crate::world::random::{Ppm, Random};
@@ -37,6 +38,8 @@ pub(crate) struct Operations {
     ended: usize,
     /// Those that have begun and not ended, outermost first.
     running: Vec<Operation>,
+    /// The backups that `recover --from` has sent, by the replica that continues from each.
+    pub(crate) uploads: BTreeMap<(ShardId, ReplicaId), ShardBackup>,
     /// The ids of the forks that the workloads know of.
     pub(super) announced_forks: BTreeSet<u128>,
 }

@@ -85,7 +85,8 @@ impl World<'_> {
 
     /// Forks a machine's file, if it has the source. Sometimes the power fails in the middle.
     pub(crate) fn fork_file(&mut self, host: Place, config: &ShardConfig, plan: &ForkPlan) {
-        let Some(source) = plan.source.and_then(|id| self.file_on(host, (config.shard, id))) else { return };
+        let Some(id) = plan.source else { return self.fork_upload(host, plan) };
+        let Some(source) = self.file_on(host, (config.shard, id)) else { return };
         self.read_keys(source);
         let (crash, file) =
             (self.random.chance(300_000).then(|| self.random.below(9)), &mut self.processes[source]);

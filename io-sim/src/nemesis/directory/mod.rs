@@ -62,7 +62,7 @@ pub(crate) struct Faults {
     /// No file is lost or corrupted, because an accident may leave a shard with a single copy.
     pub(crate) spares_files: bool,
     /// The forks that their nodes have refused, so that the operator must recover again.
-    failed_forks: Vec<ForkPlan>,
+    pub(crate) failed_forks: Vec<ForkPlan>,
     /// While its edge runs.
     pub(crate) probe: Option<wrong_map::Probe>,
 }

@@ -163,7 +163,9 @@ impl World<'_> {
             && self.drawn.damage.is_none()
             && !self.stopped
             && directory.open_split().is_none()
-            && directory.data_shards().all(|it| self.best_survivor(&nodes, it.id, &[]).is_some())
+            && directory.data_shards().all(|it| {
+                self.shard_files_on(&nodes, it.id).iter().any(|file| self.assess_file(*file).is_some())
+            })
     }
 
     /// The promoted region is lost before the rejoin, and the operator recovers the old one from its files.
@@ -171,22 +173,10 @@ impl World<'_> {
         self.announce(Notice::Begun(Operation::Recovery));
         self.cut_off(old.other());
         self.hold_down(&self.machines_in(old.other()));
-        self.run_for(REPEATED_AFTER);
 
-        let nodes = self.nodes_in(old);
-        self.retry_step(|world| {
-            let agents: Option<Vec<_>> = nodes.iter().map(|it| world.agent(*it)).collect();
-            let newest = agents.into_iter().flatten().max_by_key(|it| it.directory().position());
-            let log = newest.ok_or("a node of the old region is down")?.log().clone();
-            if is_hosted_by(log.directory(), &nodes) {
-                return world.check_regions();
-            }
-
-            let lost = Vec::from_iter(log.directory().shards.keys().copied());
-            let orders = world.plan_recovery(log, &nodes, &lost, random).map_err(|it| it.to_string())?;
-            world.order_recovery(orders);
-            Err("the reclaim is ordered".into())
-        })?;
+        let mut rescue = self.begin_rescue(self.nodes_in(old));
+        self.recover_shards(&mut rescue, random)?;
+        self.retry_step(|world| world.check_regions())?;
         self.reunite(&self.machines_in(old.other()), &self.machines_in(old));
         Some(())
     }

@@ -98,7 +98,7 @@ impl World<'_> {
     }
 
     /// Copies the leader's file, or else that of a voter that has caught up.
-    fn back_up_shard(&self, shard: ShardId) -> Option<ShardBackup> {
+    pub(crate) fn back_up_shard(&self, shard: ShardId) -> Option<ShardBackup> {
         let leader = self.current_leader(shard)?;
         let state = self.view_of(leader)?;
         let mut sources = self.voters_of(shard, self.replica(leader)?.members());

@@ -5,9 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tigerchat_core::fork;
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::offline::{FileBlocks, Stopped};
 use tigerchat_core::restore::Reborn;
+use tigerchat_core::shard::lineage::{ForkPlan, Survivor};
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::grid::block::{self, BlockRef};
 use tigerchat_core::store::sealing::{Sealer, Sealing};
@@ -15,12 +17,15 @@ use tigerchat_core::store::sector::Zone;
 use tigerchat_core::store::superblock::{Birth, ShardConfig, Superblock};
 use tigerchat_core::wire::entry::Digest;
 
+use crate::disk::offline::Offline;
 use crate::observe::history::What;
 use crate::world::World;
 use crate::world::network::Place;
 
 #[derive(Clone, Debug)]
 pub(crate) struct ShardBackup {
+    /// The number of its history.
+    pub(crate) history: usize,
     superblock: Superblock,
     blocks: BTreeMap<BlockRef, Vec<u8>>,
     /// The entries after the checkpoint.
@@ -32,6 +37,15 @@ pub(crate) struct ShardBackup {
 impl ShardBackup {
     pub(crate) fn head(&self) -> u64 {
         self.superblock.checkpoint.op() + self.log.len() as u64
+    }
+
+    /// What a fork of it would keep.
+    pub(crate) fn survivor(&self) -> Survivor {
+        let mut restored = Reborn::unchanged(&self.superblock).expect("the backup is intact");
+        for entry in &self.log {
+            restored.entry(entry).expect("the backup's log is intact");
+        }
+        fork::assess_backup(&self.superblock, &restored.finish())
     }
 
     pub(super) fn config(&self) -> &ShardConfig {
@@ -82,15 +96,52 @@ impl World<'_> {
         for reference in file.references().filter(|_| superblock.checkpoint.number > 0) {
             blocks.insert(*reference, grid.read(reference).ok()?.to_vec());
         }
-        Some(ShardBackup { superblock, blocks, log, state: Some(state_of(&file)) })
+        Some(ShardBackup {
+            history: self.history_at(place).number,
+            superblock,
+            blocks,
+            log,
+            state: Some(state_of(&file)),
+        })
     }
 
     /// Writes the file of a replica that has not started yet, for this run's cluster and under the replica's own key.
     pub(crate) fn restore_replica(&mut self, place: Place, backup: &ShardBackup) {
         let mut get = |reference: &BlockRef| backup.blocks.get(reference).cloned();
         let begun = Reborn::begin(&backup.superblock, self.config.cluster, self.id_at(place), &mut get);
-        let (mut restored, renamed) = begun.expect("the backup is intact");
+        let (restored, renamed) = begun.expect("the backup is intact");
+        let members = self.write_backup(place, backup, restored, &renamed);
 
+        // A peer may execute the restored log before this replica has its first turn as a voter.
+        self.observe_at(place, What::Members { replica: self.id_at(place), members });
+    }
+
+    /// Makes the first file of a recovered shard from the backup that the operator has sent, if there is one.
+    pub(crate) fn fork_upload(&mut self, host: Place, plan: &ForkPlan) {
+        let Some(backup) = self.cluster.operations.uploads.remove(&(plan.fork.shard, plan.first)) else {
+            return;
+        };
+        let config = ShardConfig { replica: plan.first, ..backup.config().clone() };
+        let place = self.format_file(host, config, Members::unknown());
+        let restored = Reborn::unchanged(&backup.superblock).expect("the backup is intact");
+        self.write_backup(place, &backup, restored, &[]);
+
+        let sealing = self.sealer_of(place);
+        let process = &mut self.processes[place];
+        let envelope = process.sealing.as_ref().map(|it| it.envelope());
+        let disk = process.disk.as_mut().expect("replicas have disks");
+        let file = &mut Offline { disk, left: u64::MAX, check: &|_, _| () };
+        fork::apply(file, sealing, envelope, plan).expect("an upload has what was planned");
+    }
+
+    /// The `renamed` blocks replace the backup's own. Returns the members of the new file.
+    fn write_backup(
+        &mut self,
+        place: Place,
+        backup: &ShardBackup,
+        mut restored: Reborn,
+        renamed: &[(BlockRef, Vec<u8>)],
+    ) -> Members {
         let process = &mut self.processes[place];
         let sealing: Sealer = process.sealing.clone().map(|it| it as Arc<dyn Sealing>);
         if let Some(cipher) = &process.sealing {
@@ -120,11 +171,6 @@ impl World<'_> {
         let file = Stopped::read_sealed(sealing, &mut read).expect("a restored file opens");
         assert_eq!(file.executed(), backup.head(), "a restored file ends at its backup's head");
         assert!(backup.state.is_none_or(|it| it == state_of(&file)), "a restore has changed the state");
-
-        // A peer may execute the restored log before this replica has its first turn as a voter.
-        self.observe_at(
-            place,
-            What::Members { replica: self.id_at(place), members: file.superblock.members.clone() },
-        );
+        file.superblock.members.clone()
     }
 }

@@ -5,6 +5,7 @@
 
 mod blocks;
 mod changes;
+mod commands;
 mod delivery;
 mod forks;
 mod history;
@@ -111,6 +112,7 @@ impl Suite {
             checkers: vec![
                 Box::new(ownership::Ownership::default()),
                 Box::new(changes::Changes::default()),
+                Box::new(commands::Commands::default()),
                 Box::new(time::Time::default()),
                 Box::new(isolation::Isolation::default()),
                 Box::new(moves::Moves::default()),
