@@ -123,7 +123,7 @@ impl World<'_> {
                 Some(ApiClients::new(&self.drawn, Random::new(seed, "model", 0), &mut users.users, true));
         }
         if setup.mix.has(Workload::Views) && users.views.is_none() {
-            Views::add_to(users, &self.drawn, setup.edges().len(), seed);
+            Views::add_to(users, &self.drawn, setup.edges().len(), true, seed);
         }
         // Its tenants would have no shards.
         users.greed = None;

@@ -277,7 +277,7 @@ impl Users {
             operations: 0,
         };
         if has_views {
-            Views::add_to(&mut all, drawn, drawn.shape.edges.into(), seed);
+            Views::add_to(&mut all, drawn, drawn.shape.edges.into(), has_mix, seed);
         }
         all
     }

@@ -11,7 +11,7 @@ use tigerchat_core::types::Instant;
 use super::calls::Calls;
 use super::device::Device;
 use super::feed::Follower;
-use super::inbox::{InboxScreen, compare_badges};
+use super::inbox::{InboxNews, InboxScreen, compare_badges};
 use super::rooms::Firsts;
 use super::timeline::TimelineScreen;
 use super::truth::Truth;
@@ -19,7 +19,6 @@ use super::turn::{Difference, RESUME, Turn, VIEWS, ready};
 use super::{BACKEND, TENANT};
 use crate::observe::history::sessions::SessionEvent;
 use crate::observe::tally::{Feature, Tally};
-use crate::world::random::Random;
 
 /// The most exchanges with the client in one turn.
 const EXCHANGES_MAX: u32 = 10_000;
@@ -54,10 +53,10 @@ struct Audit {
 }
 
 impl App {
-    pub(super) fn new(name: &'static str, user: usize, edges: usize, random: &mut Random) -> Self {
+    pub(super) fn new(name: &'static str, device: Device) -> Self {
         Self {
             name,
-            device: Device::new(user, edges, random),
+            device,
             calls: Calls::default(),
             followers: Vec::new(),
             timelines: Vec::new(),
@@ -77,6 +76,14 @@ impl App {
 
     /// Takes a turn that begins with an action of the user.
     pub(super) fn act(&mut self, turn: &mut Turn<'_, '_>, action: impl FnOnce(&mut Self, &mut Turn<'_, '_>)) {
+        self.take_turn(turn, action);
+        // A token of another user has ended the client.
+        if self.device.is_closed && !turn.scene.is_at_rest {
+            self.restart(turn);
+        }
+    }
+
+    fn take_turn(&mut self, turn: &mut Turn<'_, '_>, action: impl FnOnce(&mut Self, &mut Turn<'_, '_>)) {
         let _entered = self.device.process.enter(turn.now());
         self.device.check_deadline(turn);
         if !std::mem::replace(&mut self.has_started, true) {
@@ -104,24 +111,26 @@ impl App {
         for exchanges in 0.. {
             assert!(exchanges < EXCHANGES_MAX, "a client is busy without end");
             self.device.process.run_tasks();
-            self.followers.iter_mut().for_each(|it| it.take_updates(turn, self.device.is_closed));
+            self.followers.iter_mut().for_each(|it| it.take_updates(turn, &self.device));
             self.audit.iter_mut().for_each(|audit| audit.take_truth(turn));
             if !self.device.exchange(turn) && !self.device.process.has_work() {
                 break;
             }
         }
 
-        self.calls.collect(turn, self.device.is_closed);
+        self.calls.collect(turn, &mut self.device);
         self.timelines.iter_mut().for_each(|it| it.render(turn, &self.device));
-        self.inboxes.iter_mut().for_each(|it| it.render(turn));
+        self.inboxes.iter_mut().for_each(|it| it.render(turn, &self.device.inbox_news));
         self.device.store.refused.clear();
+        self.device.store.outcomes.clear();
+        self.device.inbox_news = InboxNews::default();
 
         self.followers.retain(|it| !it.has_ended());
         self.timelines.retain(|it| !it.has_ended);
     }
 
     fn start(&mut self, turn: &mut Turn<'_, '_>) {
-        self.calls = Calls::recovered(&self.device);
+        self.calls = Calls::recovered(turn, &self.device);
         self.followers.iter_mut().for_each(|it| it.resume(turn, &self.device));
         if self.name == BACKEND {
             return self.create_rooms(turn);
@@ -160,7 +169,7 @@ impl App {
         let mut followers = std::mem::take(&mut self.followers);
         followers.iter_mut().for_each(|it| it.end(turn));
         followers.retain(|it| it.survives_restart(&self.device));
-        if turn.percent(30) {
+        if !self.device.is_closed && turn.percent(30) {
             let _entered = self.device.process.enter(turn.now());
             self.device.close(turn);
         }
@@ -178,6 +187,7 @@ impl App {
 
     pub(super) fn prepare_for_audit(&mut self, turn: &mut Turn<'_, '_>) {
         self.followers.iter_mut().for_each(|it| it.is_stalled = false);
+        self.device.proxy.fork(turn);
         if self.name == BACKEND {
             self.create_rooms(turn);
         }
@@ -243,9 +253,19 @@ impl App {
     fn compare(&self, truth: &Truth, firsts: &Firsts) -> Result<(), Difference> {
         let of = |checker| move |what| Difference { checker, what };
         self.followers.iter().try_for_each(|it| it.compare(truth)).map_err(of(RESUME))?;
+        self.check_unsubscribed().map_err(of(RESUME))?;
         self.timelines.iter().try_for_each(|it| it.compare(truth)).map_err(of(VIEWS))?;
         self.inboxes.iter().try_for_each(|it| it.compare(truth, firsts)).map_err(of(VIEWS))?;
         compare_badges(self.device.process.client(), truth, firsts).map_err(of(VIEWS))
+    }
+
+    /// A subscription that outlives its readers keeps the user present.
+    fn check_unsubscribed(&self) -> Result<(), String> {
+        let read = || self.followers.iter().map(|it| it.room).chain(self.timelines.iter().map(|it| it.room));
+        match self.device.conduct.subscribed().find(|room| read().all(|it| it != *room)) {
+            Some(room) => Err(format!("the client stays in {room}, which nothing reads")),
+            None => Ok(()),
+        }
     }
 
     /// Closes the client, which must end its views and subscriptions, and all their tasks.

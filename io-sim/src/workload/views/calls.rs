@@ -1,35 +1,52 @@
 //! An application's unanswered commands. Each must end, and a call by its timeout.
 
+use std::collections::BTreeSet;
+use std::pin::Pin;
 use std::time::Duration;
 
-use serde_json::Value;
-use tigerchat_client_sim::{Commands, Error, ErrorCode, Failure, Pending, Receipt, Ticket};
+use tigerchat_client_sim::{Error, ErrorCode, Failure, Pending, Receipt, Result, Ticket};
 use tigerchat_core::types::Instant;
 
 use super::device::Device;
 use super::turn::{CONDUCT, OUTBOX, Turn, ready};
 
+type Outcome = Pin<Box<dyn Future<Output = Result<()>>>>;
+
 #[derive(Default)]
 pub(super) struct Calls {
     calls: Vec<Call>,
     writes: Vec<Pending<Receipt>>,
+    /// It exists while the outbox has writes.
+    flush: Option<Outcome>,
 }
 
 struct Call {
     method: &'static str,
     deadline: Instant,
-    outcome: Pending<Value>,
+    outcome: Outcome,
 }
 
 impl Calls {
     /// Takes over the writes that a new process has found in its store.
-    pub(super) fn recovered(device: &Device) -> Self {
+    pub(super) fn recovered(turn: &mut Turn<'_, '_>, device: &Device) -> Self {
         let writes = device.process.client().recovered().into_iter().map(|(_, outcome)| outcome).collect();
-        Self { calls: Vec::new(), writes }
+        let calls = Self { writes, ..Self::default() };
+
+        let recovered = BTreeSet::from_iter(calls.tickets());
+        if !recovered.iter().eq(device.store.writes().map(|it| &it.write.ticket)) {
+            turn.violate(OUTBOX, format_args!("recovers {recovered:?}, which are not its stored writes"));
+        }
+        calls
     }
 
-    pub(super) fn call(&mut self, device: &Device, now: Instant, method: &'static str, params: &Value) {
-        let outcome = device.process.client().call(method, params);
+    pub(super) fn add_call<T>(
+        &mut self,
+        device: &Device,
+        now: Instant,
+        method: &'static str,
+        outcome: impl Future<Output = Result<T>> + 'static,
+    ) {
+        let outcome = Box::pin(async move { outcome.await.map(drop) });
         self.calls.push(Call { method, deadline: now.after(device.config.call_timeout), outcome });
     }
 
@@ -57,20 +74,25 @@ impl Calls {
         self.calls.len() + self.writes.len()
     }
 
-    /// Takes the outcomes, once the client has done all that is due. The store judges those of writes.
-    pub(super) fn collect(&mut self, turn: &mut Turn<'_, '_>, is_closed: bool) {
-        self.writes.retain_mut(|write| ready(write).is_none());
+    /// Takes the outcomes, once the client has done all that is due.
+    pub(super) fn collect(&mut self, turn: &mut Turn<'_, '_>, device: &mut Device) {
+        self.collect_writes(turn, device);
+        self.collect_flush(turn, device);
+
         self.calls.retain_mut(|call| {
+            let method = call.method;
             let left = call.deadline.since(turn.now().min(call.deadline));
             let outcome = ready(&mut call.outcome);
             let is_right = match &outcome {
-                None => !left.is_zero() && !is_closed,
-                Some(Ok(_)) => true,
-                Some(Err(Error::Failed(failure))) => is_closed || may_fail(call.method, failure, left),
+                None => !left.is_zero() && !device.is_closed,
+                Some(Ok(())) => device.attempts.end(method, None),
+                Some(Err(Error::Failed(failure))) => {
+                    let is_explained = device.attempts.end(method, Some(failure));
+                    device.is_closed || (is_explained && may_fail(method, failure, left))
+                }
                 Some(Err(_)) => false,
             };
             if !is_right {
-                let method = call.method;
                 turn.violate(
                     CONDUCT,
                     format_args!("{method} has the outcome {outcome:?}, with {left:?} left"),
@@ -79,6 +101,46 @@ impl Calls {
             outcome.is_none()
         });
     }
+
+    /// The application must get the outcome that the store has judged.
+    fn collect_writes(&mut self, turn: &mut Turn<'_, '_>, device: &Device) {
+        self.writes.retain_mut(|write| {
+            let ticket = write.ticket();
+            let expected = match ticket {
+                Some(ticket) => device.store.outcomes.get(&ticket),
+                None => Some(&Err(Failure::QueueFull)),
+            };
+
+            let stored = ready(write.stored());
+            let outcome = ready(write);
+            let is_same = match (&outcome, expected) {
+                (None, None) => true,
+                (Some(Ok(receipt)), Some(Ok(expected))) => receipt == expected,
+                (Some(Err(Error::Failed(failure))), Some(Err(expected))) => failure == expected,
+                _ => false,
+            };
+            if !is_same || stored != Some(ticket.is_some()) {
+                let what = format!("{ticket:?} has {outcome:?} for {expected:?}, and is stored: {stored:?}");
+                turn.violate(OUTBOX, what);
+            }
+            outcome.is_none()
+        });
+    }
+
+    fn collect_flush(&mut self, turn: &mut Turn<'_, '_>, device: &Device) {
+        let is_over = device.is_closed || device.store.writes().next().is_none();
+        if !is_over && self.flush.is_none() {
+            let client = device.process.client().clone();
+            self.flush = Some(Box::pin(async move { client.flush().await }));
+        }
+
+        let Some(mut flush) = self.flush.take() else { return };
+        match ready(&mut flush) {
+            None if !is_over => self.flush = Some(flush),
+            Some(result) if is_over && result.is_err() == device.is_closed => {}
+            outcome => turn.violate(OUTBOX, format_args!("its outbox contradicts the flush {outcome:?}")),
+        }
+    }
 }
 
 fn may_fail(method: &str, failure: &Failure, left: Duration) -> bool {
@@ -86,8 +148,6 @@ fn may_fail(method: &str, failure: &Failure, left: Duration) -> bool {
         Failure::TimedOut => left.is_zero(),
         Failure::Refused(error) if error.kind() == Some(ErrorCode::Malformed) => false,
         Failure::Refused(error) => !error.temporary || method == "signal",
-        Failure::Uncertain(_) => method == "room_delete",
-        Failure::Disconnected => method == "room_delete" || method == "signal",
-        _ => false,
+        _ => true,
     }
 }

@@ -1,36 +1,31 @@
 //! The rules of `docs/clients/retries.md` for a connection, checked on the frames of one process.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use tigerchat_client_sim::ErrorCode;
 use tigerchat_core::types::Instant;
 
 use super::proxy::{Command, code_of};
-use super::turn::{items, number, text};
+use super::turn::{items, millis, number, text};
 
 /// A client moves on after this many consecutive errors about an unreachable shard.
 const SHARD_ERRORS_MAX: u32 = 16;
-/// A token with less time left may expire before the client asks for another.
-const REFRESH_TIME_MIN: Duration = Duration::from_millis(500);
+/// A key may be dated this far ahead of its entry, in milliseconds.
+const KEY_AHEAD_MS: u64 = 60_000;
 
 #[derive(Default)]
 pub(super) struct Conduct {
     edges: usize,
     last_edge: Option<usize>,
-    /// The end of the wait that an edge has asked for.
-    dial_from: Instant,
     /// The highest op seen from each shard.
     floors: BTreeMap<u64, u64>,
     /// The ids of the cluster since it was last restored, oldest first.
     clusters: Vec<String>,
     /// How often the client has learned of another cluster.
     pub(super) restores: u32,
-    has_expired_token: bool,
-    signals: BTreeSet<String>,
-    /// The key of the application's latest `room_delete`, or null, once an attempt may have been executed.
-    doubted_deletion: Option<Value>,
+    /// The time of the newest key of each room that was refused as too old, in Unix milliseconds.
+    forgotten_ms: BTreeMap<String, u64>,
     connection: Connection,
 }
 
@@ -38,12 +33,10 @@ pub(super) struct Conduct {
 struct Connection {
     welcome: Value,
     in_flight: BTreeMap<u64, Command>,
-    /// When each unanswered command was sent.
-    sent_at: BTreeMap<u64, Instant>,
     /// When the write with each key may be sent again.
     retry_from: BTreeMap<String, Instant>,
-    /// When the token expires, unless the client has asked for another.
-    expires: Option<Instant>,
+    /// The rooms that the edge pushes to the client.
+    subscribed: BTreeSet<String>,
     owes_pong: bool,
     shard_errors: u32,
 }
@@ -57,13 +50,8 @@ impl Conduct {
         items(&self.connection.welcome["features"]).iter().any(|feature| feature == name)
     }
 
-    pub(super) fn begin_deletion(&mut self) {
-        self.doubted_deletion = None;
-        self.connection.in_flight.retain(|_, command| command.method != "room_delete");
-    }
-
-    pub(super) fn on_token_request(&mut self) {
-        self.connection.expires = None;
+    pub(super) fn subscribed(&self) -> impl Iterator<Item = &str> {
+        self.connection.subscribed.iter().map(String::as_str)
     }
 
     /// A failure to get a token may count as an attempt on the next edge.
@@ -71,33 +59,15 @@ impl Conduct {
         self.last_edge = None;
     }
 
-    pub(super) fn on_token(&mut self) {
-        self.has_expired_token = false;
-    }
-
-    pub(super) fn on_dial(&mut self, now: Instant, edge: usize) -> Result<(), String> {
+    pub(super) fn on_dial(&mut self, edge: usize) -> Result<(), String> {
         if self.last_edge.replace(edge).is_some_and(|last| edge != (last + 1) % self.edges) {
             return Err(format!("dials edge {edge}, which is not the next"));
-        }
-        if now < self.dial_from {
-            return Err(format!("dials {:?} earlier than the edge has asked", self.dial_from.since(now)));
-        }
-        if self.has_expired_token {
-            return Err("dials with a token that it knows to be expired".into());
         }
         Ok(())
     }
 
     pub(super) fn on_hang_up(&mut self) {
-        for command in std::mem::take(&mut self.connection).in_flight.into_values() {
-            self.note_doubt(&command);
-        }
-    }
-
-    fn note_doubt(&mut self, command: &Command) {
-        if command.method == "room_delete" {
-            self.doubted_deletion = Some(command.params["key"].clone());
-        }
+        self.connection = Connection::default();
     }
 
     pub(super) fn on_pong(&mut self) {
@@ -108,7 +78,6 @@ impl Conduct {
         let Command { method, params, .. } = command;
         let is_early = command.key().and_then(|key| self.connection.retry_from.get(key)) > Some(&now);
         let needs_people = !items(&params["mentions"]).is_empty() || params["markers"] == true;
-        let is_new_key = |key: &Value| key.is_null() || *key != params["key"];
         let is_busy =
             |other: &Command| other.method.ends_with("subscribe") && other.params["room"] == params["room"];
 
@@ -120,9 +89,8 @@ impl Conduct {
             _ if !params["epoch"].is_null() && !self.has_feature("conditions") => {
                 Some("to a server without `conditions`".into())
             }
-            "signal" if !self.signals.insert(params["body"].to_string()) => Some("twice".into()),
-            "room_delete" if self.doubted_deletion.as_ref().is_some_and(is_new_key) => {
-                Some("again, without the key of an attempt that may have been executed".into())
+            "history" if !params["since_time"].is_null() && !self.is_complete_search(params) => {
+                Some("in search of a key, and may miss its entry".into())
             }
             "subscribe" | "unsubscribe" if self.connection.in_flight.values().any(is_busy) => {
                 Some("while another change of that subscription is unanswered".into())
@@ -130,9 +98,20 @@ impl Conduct {
             _ => None,
         };
 
-        self.connection.sent_at.insert(command.id, now);
         self.connection.in_flight.insert(command.id, command.clone());
         fault.map_or(Ok(()), |fault| Err(format!("sends {method} {params} {fault}")))
+    }
+
+    fn is_complete_search(&self, params: &Value) -> bool {
+        let covered_ms = number(&params["since_time"]) / 1_000_000 + KEY_AHEAD_MS;
+        let key_ms = self.forgotten_ms.get(text(&params["room"]));
+        params["consistency"] == "linearizable" && Some(&covered_ms) <= key_ms
+    }
+
+    fn note_forgotten(&mut self, command: &Command) {
+        let key_ms = command.key().and_then(|key| u64::from_str_radix(key.get(..12)?, 16).ok());
+        let newest = self.forgotten_ms.entry(text(&command.params["room"]).into()).or_default();
+        *newest = key_ms.unwrap_or(0).max(*newest);
     }
 
     fn check_connect(&self, params: &Value) -> Result<(), String> {
@@ -155,20 +134,24 @@ impl Conduct {
             items(&result["ops"]).iter().chain([result]).for_each(|at| self.raise_floor(at));
         }
 
-        if push["going_away"].is_object() {
-            self.dial_from = now.after(Duration::from_millis(number(&push["going_away"]["delay_ms"])));
-        }
-        if frame["id"].is_null() && code_of(error) == Some(ErrorCode::TokenExpired) {
-            self.has_expired_token = self.connection.in_flight.values().all(|it| it.method != "refresh");
+        if push["resync"].is_object() {
+            self.connection.subscribed.remove(text(&push["room"]));
         }
 
-        self.connection.sent_at.remove(&number(&frame["id"]));
         let command = self.connection.in_flight.remove(&number(&frame["id"]));
         match &command {
             Some(command) if error.is_object() => self.on_error(now, command, error),
-            Some(command) if command.method == "connect" => self.on_welcome(now, &frame["connect"]),
+            Some(command) if command.method == "connect" => self.on_welcome(&frame["connect"]),
             _ if frame["id"].is_null() => {}
             _ => self.connection.shard_errors = 0,
+        }
+        if let Some(Command { method, params, .. }) = &command {
+            let room = text(&params["room"]);
+            if method == "subscribe" && error.is_null() {
+                self.connection.subscribed.insert(room.into());
+            } else if method == "unsubscribe" && error["temporary"] != true {
+                self.connection.subscribed.remove(room);
+            }
         }
         command
     }
@@ -180,23 +163,24 @@ impl Conduct {
         }
     }
 
-    fn on_welcome(&mut self, now: Instant, welcome: &Value) {
-        let left = number(&welcome["expires_at"]).saturating_sub(number(&welcome["server_time"]));
-        self.connection.expires = Some(now.after(Duration::from_millis(left).max(REFRESH_TIME_MIN)));
+    fn on_welcome(&mut self, welcome: &Value) {
         self.connection.welcome = welcome.clone();
         self.clusters.push(text(&welcome["cluster"]).into());
         self.clusters.dedup();
     }
 
     fn on_error(&mut self, now: Instant, command: &Command, error: &Value) {
-        let retry_from = now.after(Duration::from_millis(number(&error["retry_after_ms"])));
+        let retry_from = now.after(millis(&error["retry_after_ms"]));
         self.connection.retry_from.extend(command.key().map(|key| (key.to_owned(), retry_from)));
 
         match code_of(error) {
             Some(ErrorCode::ClusterReplaced) if command.method == "connect" => self.on_replaced(error),
-            _ if command.method == "connect" => self.dial_from = retry_from,
-            Some(ErrorCode::OutcomeUnknown) => self.note_doubt(command),
-            Some(ErrorCode::NoLeader) if command.method != "refresh" => self.connection.shard_errors += 1,
+            Some(ErrorCode::KeyTooOld) => self.note_forgotten(command),
+            Some(ErrorCode::NoLeader | ErrorCode::Behind | ErrorCode::OutcomeUnknown)
+                if command.method != "refresh" =>
+            {
+                self.connection.shard_errors += 1;
+            }
             _ => {}
         }
     }
@@ -218,14 +202,10 @@ impl Conduct {
     }
 
     /// Checks that a client with no more outputs has done all that is due.
-    pub(super) fn on_idle(&self, now: Instant, reply_timeout: Duration) -> Result<(), String> {
+    pub(super) fn on_idle(&self) -> Result<(), String> {
         let connection = &self.connection;
         let fault = if connection.owes_pong {
             "does not answer the edge's ping"
-        } else if connection.sent_at.values().any(|at| at.after(reply_timeout) <= now) {
-            "stays with an edge that does not answer"
-        } else if connection.expires.is_some_and(|at| at <= now) {
-            "lets its token expire, and has not asked for another"
         } else if connection.shard_errors >= SHARD_ERRORS_MAX && self.edges > 1 {
             "stays with an edge that cannot reach the shard"
         } else {

@@ -6,10 +6,14 @@ use serde_json::{Value, json};
 use tigerchat_client_sim::{Backoff, Cause, Config, ErrorCode, Output, Process, Session, State};
 use tigerchat_core::types::Instant;
 
+use super::attempts::Attempts;
 use super::conduct::Conduct;
-use super::proxy::{Command, Input, Proxy, error};
+use super::inbox::InboxNews;
+use super::pacing::Pacing;
+use super::proxy::{Command, Input, Proxy, code_of, error};
 use super::store::Store;
-use super::turn::{CONDUCT, OUTBOX, Turn};
+use super::tokens::Tokens;
+use super::turn::{CONDUCT, OUTBOX, RESUME, Turn, items, text};
 use super::{BACKEND, TENANT};
 use crate::world::clock::wall;
 use crate::world::random::Random;
@@ -17,6 +21,8 @@ use crate::world::sockets::signed_token;
 
 /// The lifetime of a short token, in seconds.
 const TOKEN_LIFETIME_S: u64 = 3;
+/// The close code after which a client needs a new token.
+const TOKEN_EXPIRED: u16 = 3005;
 
 pub(super) struct Device {
     /// Its index among the run's users.
@@ -26,19 +32,32 @@ pub(super) struct Device {
     pub(super) store: Store,
     pub(super) proxy: Proxy,
     pub(super) conduct: Conduct,
+    pub(super) attempts: Attempts,
+    pub(super) inbox_news: InboxNews,
+    pacing: Pacing,
+    tokens: Tokens,
     /// How often a connection had another cluster id than the one before it.
     pub(super) cluster_changes: u32,
     pub(super) is_closed: bool,
-    backlog: usize,
+    pub(super) backlog: usize,
     /// When the token source answers.
     token_at: Option<Instant>,
-    has_connected: bool,
+    pub(super) has_connected: bool,
     /// When the session last had nothing more to do.
     idle_at: Option<Instant>,
 }
 
 impl Device {
-    pub(super) fn new(user: usize, edges: usize, random: &mut Random) -> Self {
+    pub(super) fn new(
+        name: &str,
+        user: usize,
+        edges: usize,
+        may_imitate_forks: bool,
+        random: &mut Random,
+    ) -> Self {
+        let is_user = name != BACKEND;
+        let imitates_forks = may_imitate_forks && is_user && random.below(3) == 0;
+
         // Runs last a few seconds, so all times are shorter than in production.
         let mut config = Config::default();
         config.edges = edges;
@@ -47,7 +66,8 @@ impl Device {
         config.call_timeout = Duration::from_millis(*random.pick(&[1000, 4000]));
         config.outbox_max = *random.pick(&[6, 24, 24]);
         config.pipeline = *random.pick(&[1, 1, 1, 3]);
-        config.verify_chain = Some(TENANT);
+        config.verify_chain = (!imitates_forks).then_some(TENANT);
+        config.acting_as = (is_user && random.below(10) == 0).then(|| name.into());
         config.has_token_source = true;
         config.takes_notices = true;
 
@@ -57,8 +77,12 @@ impl Device {
             user,
             process: process.expect("the store is empty"),
             store: Store::new(user, config.pipeline),
-            proxy: Proxy::new(*random.pick(&[0, 4, 12])),
+            proxy: Proxy::new(*random.pick(&[0, 4, 12]), imitates_forks),
             conduct: Conduct::new(edges, None),
+            attempts: Attempts::default(),
+            inbox_news: InboxNews::default(),
+            pacing: Pacing::new(&config),
+            tokens: Tokens::default(),
             config,
             cluster_changes: 0,
             is_closed: false,
@@ -77,6 +101,9 @@ impl Device {
 
         self.process = process.expect("the store is valid");
         self.conduct = Conduct::new(self.config.edges, self.config.cluster.clone());
+        self.attempts = Attempts::default();
+        self.pacing = Pacing::new(&self.config);
+        self.tokens = Tokens::default();
         self.is_closed = false;
         self.token_at = None;
         self.has_connected = false;
@@ -86,22 +113,30 @@ impl Device {
     /// Ends the client in one of the ways after which it must not connect again.
     pub(super) fn close(&mut self, turn: &mut Turn<'_, '_>) {
         let now = turn.now();
-        let state = self.process.client().state();
-        let is_connected = matches!(*state.borrow(), State::Connected(_));
         let revoked = json!({"error": error(ErrorCode::TokenRevoked, 0)}).to_string();
-        let close_code = Cause::CloseCode(turn.pick(&[3500, 3502, 3999]));
-        let way = turn.scene.random.below(if is_connected { 4 } else { 2 });
+        let close_code = turn.pick(&[3500, 3502, 3999]);
+        let way = turn.scene.random.below(if self.pacing.is_connected() { 4 } else { 2 });
 
-        self.is_closed = true;
-        self.input(turn, |session| match way {
+        self.end_with(turn, |session| match way {
             0 => session.close(),
             1 => session.log_out(),
             2 => session.on_frame(now, revoked.as_bytes()),
-            _ => session.on_close(now, close_code),
+            _ => session.on_close(now, Cause::CloseCode(close_code)),
         });
-        if !matches!(*state.borrow(), State::Closed(_)) {
-            turn.violate(CONDUCT, "continues after a logout, a revocation or a final close code");
+    }
+
+    fn end_with(&mut self, turn: &mut Turn<'_, '_>, input: impl FnOnce(&mut Session)) {
+        self.is_closed = true;
+        self.input(turn, input);
+        if !matches!(*self.process.client().state().borrow(), State::Closed(_)) {
+            let what = "continues after a logout, a revocation, a final close code or a change of user";
+            turn.violate(CONDUCT, what);
         }
+    }
+
+    /// Whether the client has had a connection, and lost it.
+    pub(super) fn is_offline(&self) -> bool {
+        self.has_connected && !self.pacing.is_connected()
     }
 
     /// Requires that the next write reaches the store with these fields, unless the outbox is full.
@@ -128,29 +163,61 @@ impl Device {
         let mut is_active = self.input(turn, |_| {});
         if self.token_at.take_if(|at| *at <= now).is_some() {
             let token = self.token(turn);
+            self.tokens.on_token(now, token.clone().ok());
             is_active |= self.input(turn, |session| session.on_token(now, token));
         }
 
         while let Some(input) = self.proxy.receive(turn) {
             is_active = true;
             match input {
-                Input::Opened => self.input(turn, |session| session.on_open(now)),
-                Input::Closed(cause) => self.input(turn, |session| session.on_close(now, cause)),
-                Input::Frame(frame, value) => {
-                    turn.note(format_args!("<- {frame}"));
-                    let command = self.conduct.on_frame(now, &value);
-                    self.store.on_frame(&value, command.as_ref());
-                    self.input(turn, |session| session.on_frame(now, frame.as_bytes()))
+                Input::Opened => _ = self.input(turn, |session| session.on_open(now)),
+                Input::Closed(cause) => {
+                    if cause == Cause::CloseCode(TOKEN_EXPIRED) {
+                        self.tokens.on_unusable();
+                    }
+                    self.input(turn, |session| session.on_close(now, cause));
                 }
-            };
+                Input::Frame(frame, value) => self.on_frame(turn, &frame, value),
+            }
         }
         self.input(turn, |session| session.advance(now)) || is_active
+    }
+
+    fn on_frame(&mut self, turn: &mut Turn<'_, '_>, frame: &str, mut value: Value) {
+        let now = turn.now();
+        if value["connect"].is_object() && self.has_connected && !turn.scene.is_at_rest && turn.percent(1) {
+            turn.note("has got the token of another user");
+            value["connect"]["user"] = json!("stranger");
+            return self.end_with(turn, |session| session.on_frame(now, value.to_string().as_bytes()));
+        }
+
+        turn.note(format_args!("<- {frame}"));
+        let command = self.conduct.on_frame(now, &value);
+        let command = command.as_ref();
+        if let Some(command) = command {
+            check_replacement(turn, command, &value["error"]);
+        }
+
+        self.pacing.on_frame(now, &value, command);
+        self.tokens.on_frame(now, &value, command);
+        self.attempts.on_frame(now, &value);
+        self.inbox_news.on_frame(&value);
+        self.store.on_frame(&value, command);
+        self.input(turn, |session| session.on_frame(now, frame.as_bytes()));
     }
 
     /// Ends a turn, and returns when the next is due.
     pub(super) fn rest(&mut self, turn: &mut Turn<'_, '_>) -> Option<Instant> {
         self.idle_at = Some(turn.now());
-        judge(turn, CONDUCT, self.conduct.on_idle(turn.now(), self.config.reply_timeout));
+        if !self.is_closed {
+            judge(turn, CONDUCT, self.conduct.on_idle());
+            judge(turn, CONDUCT, self.pacing.on_idle(turn.now()));
+            judge(turn, CONDUCT, self.tokens.on_idle(turn.now()));
+            judge(turn, OUTBOX, self.store.check_delays(&self.process.client().delays().borrow()));
+            if self.pacing.has_capacity() {
+                judge(turn, OUTBOX, self.store.check_progress());
+            }
+        }
 
         let counted = self.process.client().pending_writes();
         let stored = self.store.writes().count();
@@ -159,6 +226,9 @@ impl Device {
         }
         if let Some(fields) = self.store.expected.pop() {
             turn.violate(OUTBOX, format_args!("has not stored {fields}"));
+        }
+        if let Some(marker) = self.store.expected_markers.pop() {
+            turn.violate(OUTBOX, format_args!("has not stored {marker:?}"));
         }
         [self.process.deadline(), self.token_at, self.proxy.deadline()].into_iter().flatten().min()
     }
@@ -170,8 +240,8 @@ impl Device {
             return Err("the token source is down".into());
         }
 
-        self.conduct.on_token();
-        let mut claims = json!({"sub": turn.name, "server": turn.name == BACKEND});
+        let subject = if self.config.acting_as.is_some() { BACKEND } else { turn.name };
+        let mut claims = json!({"sub": subject, "server": subject == BACKEND});
         // Three bad tokens end a client that has never connected.
         if is_faulty && self.has_connected && turn.percent(10) {
             return Ok("an error page".into());
@@ -194,15 +264,19 @@ impl Device {
     fn carry_out(&mut self, turn: &mut Turn<'_, '_>, output: Output) {
         match output {
             Output::NeedToken => {
-                self.conduct.on_token_request();
+                judge(turn, CONDUCT, self.tokens.on_request(turn.now()));
+                judge(turn, CONDUCT, self.pacing.on_attempt(turn.now()));
                 self.token_at = Some(turn.within_ms(30));
             }
             Output::Dial(edge) => {
-                judge(turn, CONDUCT, self.conduct.on_dial(turn.now(), edge));
+                judge(turn, CONDUCT, self.conduct.on_dial(edge));
+                judge(turn, CONDUCT, self.pacing.on_dial(turn.now()));
                 self.proxy.dial(turn, self.user, edge);
             }
             Output::HangUp => {
                 self.conduct.on_hang_up();
+                self.tokens.on_hang_up();
+                self.attempts.on_hang_up();
                 self.store.on_hang_up();
                 self.proxy.hang_up(turn);
             }
@@ -226,8 +300,12 @@ impl Device {
         turn.note(format_args!("-> {frame}"));
         let command = Command::parse(&frame);
         if let Some(command) = &command {
-            judge(turn, OUTBOX, self.store.on_command(command, self.conduct.has_feature("conditions")));
+            let has_conditions = self.conduct.has_feature("conditions");
+            judge(turn, OUTBOX, self.store.on_command(command, has_conditions));
             judge(turn, CONDUCT, self.conduct.on_command(turn.now(), command));
+            judge(turn, CONDUCT, self.pacing.on_command(turn.now(), command));
+            judge(turn, CONDUCT, self.tokens.on_command(command));
+            judge(turn, CONDUCT, self.attempts.on_command(turn.now(), command, has_conditions));
         } else {
             self.conduct.on_pong();
         }
@@ -236,6 +314,9 @@ impl Device {
 
     fn on_state(&mut self, turn: &mut Turn<'_, '_>, state: State) {
         match state {
+            State::Connected(connected) if connected.user != turn.name => {
+                turn.violate(CONDUCT, format_args!("is connected as {}", connected.user));
+            }
             State::Connected(connected) => {
                 let before = self.config.cluster.replace(connected.cluster);
                 self.cluster_changes += u32::from(before.is_some() && before != self.config.cluster);
@@ -245,8 +326,24 @@ impl Device {
             State::Closed(_) | State::Reconnecting(Cause::Protocol) => {
                 turn.violate(CONDUCT, format_args!("gives up on a correct server: {state:?}"));
             }
-            _ => turn.note(format_args!("is {state:?}")),
+            State::Reconnecting(cause) => {
+                turn.note(format_args!("reconnects: {cause}"));
+                judge(turn, CONDUCT, self.pacing.on_failure(turn.now(), &cause, self.token_at));
+            }
+            State::Connecting => {}
         }
+    }
+}
+
+/// No edge may take the id of one of the cluster's forks for that of another cluster, however far behind it is.
+fn check_replacement(turn: &mut Turn<'_, '_>, command: &Command, error: &Value) {
+    if code_of(error) != Some(ErrorCode::ClusterReplaced) || !items(&error["forks"]).is_empty() {
+        return;
+    }
+
+    let seen = text(&command.params.get("since").unwrap_or(&command.params)["cluster"]);
+    if turn.world.cluster.seen.directory.lineage().forks().iter().any(|fork| fork.id.to_string() == seen) {
+        turn.violate(RESUME, format_args!("is told that the fork {seen} is another cluster: {error}"));
     }
 }
 

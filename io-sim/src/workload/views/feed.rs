@@ -11,11 +11,16 @@ use tigerchat_client_sim::{
 use tigerchat_core::wire::chat::KIND_MESSAGE;
 
 use super::device::Device;
+use super::forks::Forks;
+use super::interface::signal_body;
 use super::proxy::ALTERED;
 use super::truth::Truth;
 use super::turn::{RESUME, Turn, number, ready, text};
 use crate::observe::history::UserId;
 use crate::observe::history::sessions::{Feed, SessionEvent};
+
+/// The updates that one frame can add to a full backlog.
+const BACKLOG_EXCESS: usize = 6;
 
 enum Source {
     Opening(Pending<Subscription>),
@@ -36,6 +41,8 @@ pub(super) struct Follower {
     from: Option<u64>,
     /// The chain value of each entry.
     copy: BTreeMap<u64, [u8; 32]>,
+    /// The room's head when it last began or resumed.
+    head: u64,
     is_live: bool,
     /// What it has yet to receive in this audit.
     awaits_signal: bool,
@@ -72,6 +79,7 @@ impl Follower {
             position: None,
             from: matches!(options.start, Start::After(_)).then_some(1),
             copy: BTreeMap::new(),
+            head: 0,
             is_live: false,
             awaits_signal: false,
             awaits_marker: false,
@@ -89,9 +97,9 @@ impl Follower {
         self.cluster_changes == device.cluster_changes
     }
 
-    /// Whether its position belongs to a cluster id that the client still knows.
+    /// Whether its position belongs to a cluster id that the client still knows, or can be checked without one.
     pub(super) fn may_resume(&self, device: &Device) -> bool {
-        self.restores == device.conduct.restores
+        self.restores == device.conduct.restores || self.position.is_some_and(|at| at.chain.is_some())
     }
 
     /// Replaces the subscription with one from the stored position.
@@ -125,23 +133,29 @@ impl Follower {
         }
     }
 
-    pub(super) fn take_updates(&mut self, turn: &mut Turn<'_, '_>, is_closed: bool) {
-        while !self.is_stalled {
+    pub(super) fn take_updates(&mut self, turn: &mut Turn<'_, '_>, device: &Device) {
+        if self.is_stalled {
+            return;
+        }
+
+        for _ in 0..=device.backlog + BACKLOG_EXCESS {
             let step = match &mut self.source {
                 Source::Opening(pending) => {
                     ready(pending).map(|opened| opened.map(|it| self.source = Source::Open(it)))
                 }
-                Source::Open(subscription) => ready(subscription.next())
-                    .map(|update| update.expect("an error comes last").map(|it| self.on_update(turn, it))),
+                Source::Open(subscription) => ready(subscription.next()).map(|update| {
+                    update.expect("an error comes last").map(|it| self.on_update(turn, device, it))
+                }),
                 Source::Ended => None,
             };
             match step {
                 None => return,
                 Some(Ok(())) => {}
-                Some(Err(_)) if is_closed => self.end(turn),
+                Some(Err(_)) if device.is_closed => self.end(turn),
                 Some(Err(error)) => self.on_error(turn, &error),
             }
         }
+        turn.violate(RESUME, format_args!("{:?} has more updates than its backlog allows", self.reader));
     }
 
     fn on_error(&mut self, turn: &mut Turn<'_, '_>, error: &Error) {
@@ -162,7 +176,7 @@ impl Follower {
         }
     }
 
-    fn on_update(&mut self, turn: &mut Turn<'_, '_>, update: Update) {
+    fn on_update(&mut self, turn: &mut Turn<'_, '_>, device: &Device, update: Update) {
         match update {
             Update::Subscribed { epoch, next, head } => {
                 let earlier = if let Start::Last(entries) = self.options.start { entries } else { 0 };
@@ -171,12 +185,14 @@ impl Follower {
                 let chain = self.position.filter(|last| last.seq + 1 == next).and_then(|last| last.chain);
                 self.position = Some(Position { epoch: Some(epoch), seq: next - 1, chain });
                 self.is_live = false;
+                self.head = head;
                 self.count = None;
+                self.present = None;
                 self.report(turn, Feed::Subscribed { epoch, next });
             }
             Update::Entry(entry) => self.on_entry(turn, &entry),
-            Update::Discontinuity(discontinuity) => self.on_discontinuity(turn, discontinuity),
-            Update::Live => self.is_live = true,
+            Update::Discontinuity(discontinuity) => self.on_discontinuity(turn, device, discontinuity),
+            Update::Live if self.has_caught_up() => self.is_live = true,
             Update::Present(users) if self.options.list_presence => {
                 self.present = Some(users.into_iter().collect());
             }
@@ -186,9 +202,15 @@ impl Follower {
                 self.count = counts_only.then_some(users);
             }
             Update::Marker { .. } if self.options.markers => self.awaits_marker = false,
-            Update::Signal { .. } => self.awaits_signal = false,
+            Update::Signal { user, body } if body.text() == Some(signal_body(&user, self.room)) => {
+                self.awaits_signal = false
+            }
             _ => turn.violate(RESUME, format_args!("gets {update:?} with {:?}", self.options)),
         }
+    }
+
+    fn has_caught_up(&self) -> bool {
+        self.options.thread.is_some() || self.position.is_some_and(|at| at.seq >= self.head)
     }
 
     fn on_entry(&mut self, turn: &mut Turn<'_, '_>, entry: &Entry) {
@@ -209,7 +231,7 @@ impl Follower {
         );
     }
 
-    fn on_discontinuity(&mut self, turn: &mut Turn<'_, '_>, discontinuity: Discontinuity) {
+    fn on_discontinuity(&mut self, turn: &mut Turn<'_, '_>, device: &Device, discontinuity: Discontinuity) {
         let step = match discontinuity {
             Discontinuity::Retention { from, to } => {
                 // A fork can bring the entries back, but the application knows that it lacks them.
@@ -232,7 +254,15 @@ impl Follower {
                 Feed::Restored
             }
         };
-        self.report(turn, step);
+
+        // The `resume` checker knows only real forks. After an imitated one, it follows the subscription from here.
+        let is_imitated = match step {
+            Feed::Retracted { .. } => device.proxy.has_forked(),
+            Feed::Restored => device.proxy.forks.as_ref().is_some_and(Forks::has_voided_positions),
+            _ => false,
+        };
+        let after = self.position.map(|at| (at.epoch.unwrap_or(0), at.seq));
+        self.report(turn, if is_imitated { Feed::Requested { after } } else { step });
     }
 
     fn follows(&self, entry: &Value) -> bool {

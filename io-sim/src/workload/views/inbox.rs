@@ -1,6 +1,6 @@
 //! An inbox on an application's screen, and its comparison with the servers' listing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use tigerchat_client_sim::views::{InboxOptions, InboxValue, InboxView, ViewStatus};
@@ -10,6 +10,24 @@ use super::ROOMS;
 use super::rooms::Firsts;
 use super::truth::Truth;
 use super::turn::{Turn, VIEWS, number, ready, text};
+
+/// The frames about the inbox since the application last looked.
+#[derive(Default)]
+pub(super) struct InboxNews {
+    /// The last push for each room.
+    pushes: BTreeMap<String, Value>,
+    /// A page has arrived that is not partial.
+    has_page: bool,
+}
+
+impl InboxNews {
+    pub(super) fn on_frame(&mut self, frame: &Value) {
+        self.has_page |= frame.get("rooms").is_some_and(|page| page["partial"] != true);
+        if let Some(state) = frame["push"].get("room_changed") {
+            self.pushes.insert(text(&frame["push"]["room"]).into(), state.clone());
+        }
+    }
+}
 
 pub(super) struct InboxScreen {
     view: InboxView,
@@ -37,10 +55,11 @@ impl InboxScreen {
         self.view.load_more();
     }
 
-    pub(super) fn render(&mut self, turn: &mut Turn<'_, '_>) {
+    pub(super) fn render(&mut self, turn: &mut Turn<'_, '_>, news: &InboxNews) {
+        let mut before = None;
         while let Some(value) = ready(self.view.next()).filter(|_| !self.has_ended) {
             match value {
-                Some(value) => self.shown = value,
+                Some(value) => _ = before.get_or_insert(std::mem::replace(&mut self.shown, value)),
                 None => self.has_ended = true,
             }
         }
@@ -53,6 +72,28 @@ impl InboxScreen {
                 format_args!("the inbox repeats a room, or has become {current:?} without notice"),
             );
         }
+        if let Err(what) = self.check_change(before.as_ref(), news) {
+            turn.violate(VIEWS, what);
+        }
+    }
+
+    /// A push shows at once, and neither a lost connection nor a partial listing removes a room.
+    fn check_change(&self, before: Option<&InboxValue>, news: &InboxNews) -> Result<(), String> {
+        if self.is_hidden || self.has_ended {
+            return Ok(());
+        }
+
+        for item in &self.shown.rooms {
+            if let Some(pushed) = news.pushes.get(&item.room) {
+                same("a room's state after a push", &shown_state(&item.membership), &listed_state(pushed))?;
+            }
+        }
+
+        let has_shrunk = before.is_some_and(|before| self.shown.rooms.len() < before.rooms.len());
+        if has_shrunk && self.page_size >= ROOMS.len() && !news.has_page && news.pushes.is_empty() {
+            return Err(format!("the inbox drops a room without cause, and is {:?}", self.shown));
+        }
+        Ok(())
     }
 
     pub(super) fn compare(&self, truth: &Truth, firsts: &Firsts) -> Result<(), String> {

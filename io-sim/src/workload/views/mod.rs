@@ -4,11 +4,16 @@
 //! retry, reload or deduplicate for the SDK.
 
 mod app;
+mod attempts;
 mod calls;
 mod conduct;
 mod device;
 mod feed;
+mod forks;
 mod inbox;
+mod interface;
+mod markers;
+mod pacing;
 mod proxy;
 mod rooms;
 mod steps;
@@ -16,6 +21,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod tokens;
 mod truth;
 mod turn;
 
@@ -25,6 +31,7 @@ use std::time::Duration;
 use tigerchat_core::types::{FIRST_RELEASE, Instant, TenantId};
 
 use self::app::App;
+use self::device::Device;
 use self::rooms::Rooms;
 use self::turn::{Scene, Turn};
 use crate::faults::recipe::Recipe;
@@ -106,7 +113,7 @@ impl Views {
     }
 
     /// Adds the applications, which know of this many edges.
-    pub(crate) fn add_to(users: &mut Users, drawn: &Drawn, edges: usize, seed: u64) {
+    pub(crate) fn add_to(users: &mut Users, drawn: &Drawn, edges: usize, has_directory: bool, seed: u64) {
         let mut random = Random::new(seed, "views", 0);
         users.add_socket_user(TENANT, "script", |world, user| {
             world.with_views(|it, world| it.play(world, user));
@@ -117,7 +124,7 @@ impl Views {
             let user = users.add_socket_user(TENANT, name, |world, user| {
                 world.with_views(|it, world| it.wake(world, user));
             });
-            apps.push(App::new(name, user, edges, &mut random));
+            apps.push(App::new(name, Device::new(name, user, edges, !has_directory, &mut random)));
         }
 
         users.views = Some(Box::new(Self {
@@ -246,7 +253,7 @@ impl World<'_> {
 
         self.users = Users::sample(&self.drawn, recipe.dice, true);
         if self.users.crowd.is_none() {
-            Views::add_to(&mut self.users, &self.drawn, self.drawn.shape.edges.into(), recipe.dice);
+            Views::add_to(&mut self.users, &self.drawn, self.drawn.shape.edges.into(), false, recipe.dice);
         }
     }
 

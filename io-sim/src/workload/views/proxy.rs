@@ -1,7 +1,7 @@
 //! A proxy in front of an application, for what the protocol allows but a short run seldom has.
 //!
 //! Invariant: no answer of the proxy is false. A command that it refuses as not executed is not forwarded, and a key that
-//! it calls forgotten is never forwarded again.
+//! it calls forgotten is never forwarded again. Only the entries that its [`Forks`] take back are false.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,14 +9,21 @@ use serde_json::{Value, json};
 use tigerchat_client_sim::{Cause, ErrorCode};
 use tigerchat_core::types::{ConnectionId, Instant};
 
-use super::BACKEND;
+use super::forks::Forks;
+use super::interface::{WITHHELD, signal_body};
 use super::turn::{Turn, items, number, text};
+use super::{BACKEND, HALL};
 use crate::world::sockets::SocketInput;
 
 /// How the keys end that an application chooses itself.
 pub(super) const OWN_KEY: &str = "ffffffff";
 /// How a body begins that the proxy has changed.
 pub(super) const ALTERED: &str = "altered";
+/// The commands in a row that an edge without its shard refuses. A client must leave before the last.
+const OUTAGE_REFUSALS: u32 = 18;
+/// The limits of a strict edge.
+const SHORT_PING_MS: u64 = 400;
+const FEW_IN_FLIGHT: u64 = 3;
 
 /// A command, as the proxy and the checkers read it.
 #[derive(Clone, Debug)]
@@ -34,6 +41,10 @@ impl Command {
         let id = number(&fields.remove("id")?);
         let (method, params) = fields.pop_first()?;
         Some(Self { id, method, params })
+    }
+
+    fn frame(&self) -> String {
+        format!(r#"{{"id":{},"{}":{}}}"#, self.id, self.method, self.params)
     }
 
     pub(super) fn key(&self) -> Option<&str> {
@@ -69,6 +80,8 @@ pub(super) struct Proxy {
     keys: BTreeMap<String, KeyState>,
     offline_until: Instant,
     link: Link,
+    /// Only for a client that does not verify chains, in a run without real forks.
+    pub(super) forks: Option<Forks>,
 }
 
 /// The state of one connection.
@@ -87,11 +100,33 @@ struct Link {
     has_thread: bool,
     /// Nothing passes any more, not even the end of the connection.
     is_silent: bool,
+    /// The number of further commands for which the shard is out of reach.
+    outage: u32,
 }
 
 impl Proxy {
-    pub(super) fn new(rate: u64) -> Self {
-        Self { rate, ..Self::default() }
+    pub(super) fn new(rate: u64, imitates_forks: bool) -> Self {
+        Self { rate, forks: imitates_forks.then(Forks::default), ..Self::default() }
+    }
+
+    pub(super) fn has_forked(&self) -> bool {
+        self.forks.as_ref().is_some_and(Forks::has_forked)
+    }
+
+    /// Takes back the false entries, if there may be any.
+    pub(super) fn fork(&mut self, turn: &mut Turn<'_, '_>) {
+        if self.forks.as_mut().is_some_and(|forks| forks.fork(turn)) {
+            self.cut();
+        }
+    }
+
+    /// Sometimes ends or begins a history that is lost.
+    pub(super) fn advance_forks(&mut self, turn: &mut Turn<'_, '_>) {
+        match turn.scene.random.below(100) {
+            0..20 => self.fork(turn),
+            20..35 => self.forks.iter_mut().for_each(Forks::begin_false_history),
+            _ => {}
+        }
     }
 
     fn injects(&self, turn: &mut Turn<'_, '_>) -> bool {
@@ -129,6 +164,10 @@ impl Proxy {
                 self.link.is_silent = true;
                 return;
             }
+            19 => {
+                self.link.outage = OUTAGE_REFUSALS;
+                return;
+            }
             1..4 => Input::of(json!({"push": {"going_away": {"delay_ms": 60, "jitter_ms": 40}}})),
             4..6 => Input::of(json!({"error": error(ErrorCode::TokenExpired, 0)})),
             6..9 => Input::Closed(Cause::CloseCode(turn.pick(&[1001, 3000, 3005, 3499]))),
@@ -143,7 +182,8 @@ impl Proxy {
     /// Pushes a signal to each subscription, and a marker to those that have asked. Real ones may be lost or absent.
     pub(super) fn push_probes(&mut self) {
         for (room, has_markers) in &self.link.markers {
-            let signal = json!({"push": {"room": room, "signal": {"user": BACKEND, "body": 0}}});
+            let body = signal_body(BACKEND, room);
+            let signal = json!({"push": {"room": room, "signal": {"user": BACKEND, "body": body}}});
             let marker = json!({"push": {"room": room, "marker": {"user": BACKEND, "seq": 0}}});
             self.link.inputs.push_back(Input::of(signal));
             self.link.inputs.extend(has_markers.then(|| Input::of(marker)));
@@ -153,15 +193,19 @@ impl Proxy {
     pub(super) fn send(&mut self, turn: &mut Turn<'_, '_>, mut frame: String, command: Option<Command>) {
         let Some(socket) = self.link.socket.filter(|_| !self.link.is_silent) else { return };
         let Some(mut command) = command else { return turn.world.write_socket(socket, frame) };
-        if let Some(error) = self.refusal(turn, &command) {
+        let refusal = self.refusal(turn, &command).or_else(|| self.forks.as_mut()?.check(turn, &mut command));
+        if let Some(error) = refusal {
             return self.link.inputs.push_back(Input::of(json!({"id": command.id, "error": error})));
+        }
+        if self.forks.is_some() && ["connect", "subscribe"].contains(&&*command.method) {
+            frame = command.frame();
         }
 
         let is_paged = ["history", "rooms", "blocks", "presence"].contains(&&*command.method);
         if is_paged && self.link.has_people && !turn.scene.is_at_rest && turn.percent(4 * self.rate) {
             let is_long = command.method == "history" && number(&command.params["limit"]) > 4;
             command.params["limit"] = json!(if is_long { 4 } else { 1 });
-            frame = format!(r#"{{"id":{},"{}":{}}}"#, command.id, command.method, command.params);
+            frame = command.frame();
         }
 
         if let Some(key) = command.key() {
@@ -179,13 +223,23 @@ impl Proxy {
         if let Some(error) = self.forget_key(turn, command) {
             return Some(error);
         }
+        if WITHHELD.contains(&&*command.method) {
+            let code = turn.pick(&[ErrorCode::Forbidden, ErrorCode::OutcomeUnknown, ErrorCode::RateLimited]);
+            return Some(error(code, 20));
+        }
+
+        let needs_shard = !["connect", "refresh", "ping", "unsubscribe"].contains(&&*command.method);
+        if needs_shard && self.link.outage > 0 && !turn.scene.is_at_rest {
+            self.link.outage -= 1;
+            return Some(error(turn.pick(&[ErrorCode::NoLeader, ErrorCode::Behind]), 0));
+        }
         if !self.injects(turn) {
             return None;
         }
 
         let code = match &*command.method {
             "publish" => turn.pick(&[ErrorCode::SlowMode, ErrorCode::RateLimited, ErrorCode::NoLeader]),
-            "connect" | "refresh" | "ping" | "unsubscribe" => ErrorCode::RateLimited,
+            _ if !needs_shard => ErrorCode::RateLimited,
             _ => turn.pick(&[ErrorCode::RateLimited, ErrorCode::NoLeader]),
         };
         Some(error(code, turn.pick(&[0, 20, 150])))
@@ -224,8 +278,15 @@ impl Proxy {
         due.map(|reply| reply.remove()).or_else(|| self.link.inputs.pop_front())
     }
 
-    fn on_frame(&mut self, turn: &mut Turn<'_, '_>, frame: String) {
-        let value: Value = serde_json::from_str(&frame).expect("an edge sends JSON");
+    fn on_frame(&mut self, turn: &mut Turn<'_, '_>, mut frame: String) {
+        let mut value: Value = serde_json::from_str(&frame).expect("an edge sends JSON");
+        if self.forks.as_mut().is_some_and(|forks| forks.falsify(&mut value)) {
+            frame = value.to_string();
+        }
+
+        if value["push"]["live"].is_object() && self.injects(turn) {
+            self.lose_last_entry(&value["push"]["room"]);
+        }
         if value["push"]["event"].is_object() && self.injects(turn) {
             return self.disturb_entry(turn, frame, value);
         }
@@ -241,6 +302,10 @@ impl Proxy {
                 let unknown = error(ErrorCode::OutcomeUnknown, turn.pick(&[0, 20, 150]));
                 self.link.inputs.push_back(Input::of(json!({"id": command.id, "error": unknown})));
             }
+            None if value["connect"].is_object() && self.injects(turn) => self.welcome_strictly(value),
+            None if value["presence"]["more"] == true && !turn.scene.is_at_rest => {
+                self.change_presence_after(&command.params["room"], value);
+            }
             None if value["rooms"].is_object() && self.injects(turn) => {
                 let page = json!({"rooms": [], "unread": 0, "more": false, "partial": true});
                 self.link.inputs.push_back(Input::of(json!({"id": command.id, "rooms": page})));
@@ -252,15 +317,41 @@ impl Proxy {
         }
     }
 
+    /// Lowers the edge's limits, and adds a push of a later version.
+    fn welcome_strictly(&mut self, mut frame: Value) {
+        let welcome = &mut frame["connect"];
+        welcome["ping_ms"] = json!(number(&welcome["ping_ms"]).min(SHORT_PING_MS));
+        welcome["limits"]["inflight"] = json!(number(&welcome["limits"]["inflight"]).min(FEW_IN_FLIGHT));
+        self.link.inputs.extend([frame, json!({"push": {"room": HALL, "novelty": {}}})].map(Input::of));
+    }
+
+    /// Between two pages of present users, a visitor of the first page leaves, and its last user leaves and returns.
+    fn change_presence_after(&mut self, room: &Value, mut page: Value) {
+        let visitor = json!("a-visitor");
+        let users = page["presence"]["users"].as_array_mut().expect("a page lists users");
+        let Some(last) = users.last().cloned() else { return self.link.inputs.push_back(Input::of(page)) };
+        users.insert(0, visitor.clone());
+        self.link.inputs.push_back(Input::of(page));
+
+        for (user, present) in [(&visitor, false), (&last, false), (&last, true)] {
+            let change = json!({"room": room, "presence": {"user": user, "present": present}});
+            self.link.inputs.push_back(Input::of(json!({"push": change})));
+        }
+    }
+
+    /// Returns whether the last input was an entry of this room, whose loss the client can notice.
+    fn lose_last_entry(&mut self, room: &Value) -> bool {
+        let is_entry = matches!(self.link.inputs.back(), Some(Input::Frame(_, last))
+            if last["push"]["event"].is_object() && last["push"]["room"] == *room);
+        is_entry && !self.link.has_thread && self.link.inputs.pop_back().is_some()
+    }
+
     /// Loses the entry before this one, changes its body, or repeats it.
     fn disturb_entry(&mut self, turn: &mut Turn<'_, '_>, mut frame: String, value: Value) {
         let push = &value["push"];
-        let follows_entry = matches!(self.link.inputs.back(), Some(Input::Frame(_, last))
-            if last["push"]["event"].is_object() && last["push"]["room"] == push["room"]);
-
-        if follows_entry && !self.link.has_thread {
-            self.link.inputs.pop_back();
-        } else if !text(&push["event"]["body"]).is_empty() && turn.percent(5) {
+        if self.lose_last_entry(&push["room"]) {
+            turn.note("misses an entry");
+        } else if self.forks.is_none() && !text(&push["event"]["body"]).is_empty() && turn.percent(5) {
             turn.scene.altered.insert(number(&push["event"]["seq"]));
             frame = frame.replace("mtext", ALTERED);
         } else {

@@ -9,10 +9,12 @@ use tigerchat_core::wire::chat::KIND_MESSAGE;
 
 use super::app::App;
 use super::feed::Follower;
+use super::inbox::InboxScreen;
 use super::proxy::OWN_KEY;
+use super::store::Item;
 use super::timeline::{Side, TimelineScreen, body_of};
 use super::turn::{Turn, VIEWS};
-use super::{BACKEND, HALL, POPUP, ROOMS, TEAM, USERS};
+use super::{HALL, POPUP, ROOMS, TEAM, USERS};
 use crate::observe::history::teams::Entry;
 use crate::world::clock::wall;
 use crate::world::random::Ppm;
@@ -42,15 +44,15 @@ fn some_thread(turn: &mut Turn<'_, '_>, room: &str) -> Option<u64> {
 }
 
 impl App {
-    fn track(&mut self, turn: &mut Turn<'_, '_>, write: Pending<Receipt>) {
+    /// Follows a write. If the outbox has taken it, it must be stored with these fields.
+    fn track(&mut self, turn: &mut Turn<'_, '_>, room: &str, mut fields: Value, write: Pending<Receipt>) {
+        fields["room"] = json!(room);
+        self.device.store.expected.extend(write.ticket().map(|_| fields));
         self.calls.add_write(turn, &self.device, write);
     }
 
-    fn call(&mut self, turn: &Turn<'_, '_>, method: &'static str, params: &Value) {
-        self.calls.call(&self.device, turn.now(), method, params);
-    }
-
     pub(super) fn use_chat(&mut self, turn: &mut Turn<'_, '_>) {
+        self.device.proxy.advance_forks(turn);
         let room = turn.some_room();
         for _ in 0..turn.pick(&[1, 1, 2, 3]) {
             match turn.scene.random.below(100) {
@@ -71,25 +73,38 @@ impl App {
     fn publish(&mut self, turn: &mut Turn<'_, '_>, room: &str) {
         let client = self.client();
         let mut body = turn.unique_text();
-        let mut options = PublishOptions::default();
-        if let Some(parent) = some_thread(turn, room).filter(|_| turn.percent(35)) {
-            options = options.parent(parent);
-        }
+        let parent = some_thread(turn, room).filter(|_| turn.percent(35));
+        let mut options = parent.into_iter().fold(PublishOptions::default(), PublishOptions::parent);
+        let mut fields = json!({"parent": parent});
 
         let last = turn.scene.rooms.entries(room).last().cloned();
         let mut conditions = client.only_if();
         match (turn.scene.random.below(100), last) {
-            (0..20, _) => options = options.mentions(&[turn.pick(&USERS)]),
+            (0..20, _) => {
+                let users = [turn.pick(&USERS)];
+                options = options.mentions(&users);
+                fields["mentions"] = json!(users);
+            }
             (20..26, _) => {
                 let unix_ms = wall(turn.now()).0 / 1_000_000;
-                options = options.key(&format!("{unix_ms:012x}70008{:07x}{OWN_KEY}", turn.unique_number()));
+                let key = format!("{unix_ms:012x}70008{:07x}{OWN_KEY}", turn.unique_number());
+                options = options.key(&key);
+                fields["key"] = json!(key);
             }
-            (26..32, Some(last)) => conditions = conditions.expect_seq(last.seq),
-            (32..36, Some(last)) => conditions = conditions.epoch(last.epoch),
+            (26..32, Some(last)) => {
+                conditions = conditions.expect_seq(last.seq);
+                fields["expect_seq"] = json!(last.seq);
+            }
+            (32..36, Some(last)) => {
+                conditions = conditions.epoch(last.epoch);
+                fields["epoch"] = json!(last.epoch);
+            }
             (36, _) if turn.percent(30) => body += &" ".repeat(HUGE_BODY),
             _ => {}
         }
-        self.track(turn, conditions.publish_with(room, &body, options));
+
+        fields["body"] = json!(body);
+        self.track(turn, room, fields, conditions.publish_with(room, &body, options));
     }
 
     fn change_message(&mut self, turn: &mut Turn<'_, '_>, room: &str) {
@@ -100,26 +115,38 @@ impl App {
         let emoji = turn.pick(&["❤", variant, "👍"]);
         let is_own_change = |it: &Entry| it.author == name && !is_message(it) && it.parent > 0;
 
-        let write = match turn.scene.random.below(100) {
-            0..28 => recent(turn, room, |it| is_message(it) && it.author == name)
-                .map(|it| client.edit(room, it.seq, &turn.unique_text())),
-            28..50 => recent(turn, room, is_message).map(|it| client.react(room, it.seq, emoji)),
-            50..65 => recent(turn, room, |it| it.parent > 0).map(|it| client.react(room, it.parent, emoji)),
-            65..78 => recent(turn, room, is_own_change).map(|it| client.unreact(room, it.parent, emoji)),
-            78..88 => recent(turn, room, is_own_change).map(|it| client.erase(room, it.seq)),
-            _ => recent(turn, room, |it| it.author == name).map(|it| client.erase(room, it.seq)),
+        let choice = turn.scene.random.below(100);
+        let target = match choice {
+            0..28 => recent(turn, room, |it| is_message(it) && it.author == name).map(|it| it.seq),
+            28..50 => recent(turn, room, is_message).map(|it| it.seq),
+            50..65 => recent(turn, room, |it| it.parent > 0).map(|it| it.parent),
+            65..78 => recent(turn, room, is_own_change).map(|it| it.parent),
+            78..88 => recent(turn, room, is_own_change).map(|it| it.seq),
+            _ => recent(turn, room, |it| it.author == name).map(|it| it.seq),
         };
-        match write {
-            Some(write) => self.track(turn, write),
-            None => self.publish(turn, room),
-        }
+        let Some(seq) = target else { return self.publish(turn, room) };
+
+        let body = turn.unique_text();
+        let users = [turn.pick(&USERS)];
+        let (mut fields, write) = match choice {
+            0..5 => {
+                (json!({"body": body, "mentions": users}), client.edit_mentioning(room, seq, &body, &users))
+            }
+            5..28 => (json!({"body": body}), client.edit(room, seq, &body)),
+            28..65 => (json!({"emoji": emoji, "remove": null}), client.react(room, seq, emoji)),
+            65..78 => (json!({"emoji": emoji, "remove": true}), client.unreact(room, seq, emoji)),
+            _ => (json!({}), client.erase(room, seq)),
+        };
+        fields["seq"] = json!(seq);
+        self.track(turn, room, fields, write);
     }
 
     pub(super) fn react_many_times(&mut self, turn: &mut Turn<'_, '_>) {
         let message = turn.scene.rooms.entries(HALL).iter().rfind(|it| is_message(it));
         let Some(seq) = message.map(|it| it.seq) else { return };
         for number in 0..REACTIONS_OF_USER {
-            self.track(turn, self.client().react(HALL, seq, &format!("{number}{}", self.name)));
+            let emoji = format!("{number}{}", self.name);
+            self.track(turn, HALL, json!({"emoji": emoji}), self.client().react(HALL, seq, &emoji));
         }
     }
 
@@ -130,32 +157,28 @@ impl App {
         }
 
         let ticket = turn.pick(&tickets);
-        let is_unsent = self.device.store.items.get(&ticket).is_none_or(|it| it.write.key.is_none());
-        if !self.client().cancel(ticket) && is_unsent {
-            turn.violate(VIEWS, format_args!("cannot cancel {ticket:?}, which was never sent"));
+        let must_succeed = self.device.store.items.get(&ticket).is_none_or(Item::is_cancellable);
+        let by_timeline = self.timelines.iter().find_map(|it| Some(it.view.cancel(it.pending_id(ticket)?)));
+        if !by_timeline.unwrap_or_else(|| self.client().cancel(ticket)) && must_succeed {
+            turn.violate(VIEWS, format_args!("cannot cancel {ticket:?}, which cannot have been committed"));
         }
     }
 
-    fn make_call(&mut self, turn: &mut Turn<'_, '_>, room: &str) {
-        let other =
-            turn.pick(&Vec::from_iter(USERS.into_iter().chain([BACKEND]).filter(|it| *it != self.name)));
-        let is_on = turn.percent(50);
-        let (method, params) = match turn.scene.random.below(100) {
-            0..15 => ("read", json!({"room": room})),
-            15..35 => ("read", json!({"room": room, "seq": recent(turn, room, |_| true).map(|it| it.seq)})),
-            35..52 => ("block", json!({"user": other})),
-            52..62 => ("unblock", json!({"user": other})),
-            62..70 => ("inbox_set", json!({"room": room, "silenced": is_on})),
-            70..77 => ("inbox_set", json!({"room": room, "hidden": is_on})),
-            77..80 => ("inbox_set", json!({"room": room, "hidden": true, "until_message": true})),
-            80..88 => ("signal", json!({"room": room, "body": turn.unique_number()})),
-            88..92 => (turn.pick(&["room_info", "members"]), json!({"room": room})),
-            _ => return self.inboxes.iter_mut().for_each(|it| it.load_more()),
-        };
-        if params["seq"].is_number() {
-            self.device.store.expected.push(params.clone());
+    fn make_call(&mut self, turn: &mut Turn<'_, '_>, room: &'static str) {
+        match turn.scene.random.below(100) {
+            0..15 => self.mark_read(turn, room, None),
+            15..33 => {
+                let seq = recent(turn, room, |_| true).map(|it| it.seq);
+                self.mark_read(turn, room, seq);
+            }
+            33..58 => self.change_blocks(turn),
+            58..75 => self.change_inbox(turn, room),
+            75..82 => self.signal(turn, room),
+            82..87 => self.look_up(turn, room),
+            87..93 => self.call_withheld(turn, room),
+            93..95 => self.inboxes[0] = InboxScreen::open(turn, &self.client(), false),
+            _ => self.inboxes.iter_mut().for_each(InboxScreen::load_more),
         }
-        self.call(turn, method, &params);
     }
 
     pub(super) fn open_timeline(&mut self, turn: &mut Turn<'_, '_>) {
@@ -182,7 +205,7 @@ impl App {
             (25..40, _) => screen.load(turn, Side::Newer),
             (40..52, _) => screen.mark_read(self.name, &mut self.device.store),
             (52..70, Some(failed)) if turn.scene.retried.insert(body_of(failed).unwrap_or_default()) => {
-                screen.retry(&mut self.device, failed);
+                screen.retry(turn, &mut self.device, failed);
             }
             (70..78, Some(failed)) => {
                 if !screen.view.cancel(failed.id) || screen.view.current().messages.contains(failed) {
@@ -211,33 +234,50 @@ impl App {
     pub(super) fn manage(&mut self, turn: &mut Turn<'_, '_>) {
         let client = self.client();
         let room = turn.some_room();
-        let user = turn.pick(&USERS);
-        let write = match turn.scene.random.below(100) {
-            0..7 if !self.calls.has("room_delete") => {
-                self.device.conduct.begin_deletion();
-                self.call(turn, "room_delete", &json!({"room": POPUP}));
+        let settings = RoomSettings::default();
+        let (fields, write) = match turn.scene.random.below(100) {
+            0..7 => {
+                self.delete_popup(turn);
                 return self.create_room(turn, POPUP);
             }
-            0..15 => return self.create_room(turn, POPUP),
+            7..15 => return self.create_room(turn, POPUP),
             15..20 => return self.create_room(turn, room),
-            20..26 => client.member_remove(turn.pick(&[TEAM, room]), user),
-            26..30 => client.member_set(TEAM, user, turn.pick(&[Role::Banned, Role::Reader])),
-            30..45 => client.member_set(turn.pick(&[TEAM, room]), user, Role::Member),
-            45..49 => client.member_mute(TEAM, user, turn.pick(&[Mute::On, Mute::Off, Mute::Off])),
+            20..49 => return self.change_member(turn, room),
             49..55 => {
-                client.room_update(room, RoomSettings::default().title(&turn.unique_number().to_string()))
+                let title = turn.unique_number().to_string();
+                (json!({"title": title}), client.room_update(room, settings.title(&title)))
             }
             55..59 => {
-                client.room_update(room, RoomSettings::default().retain_bytes(turn.pick(&[0, 70, 280])))
+                let bytes = turn.pick(&[0, 70, 280]);
+                (json!({"retain_bytes": bytes}), client.room_update(room, settings.retain_bytes(bytes)))
             }
             59..63 => return self.device.proxy.disturb(turn),
             63..75 => match recent(turn, room, |it| is_message(it) || it.parent > 0) {
-                Some(entry) => client.erase(room, entry.seq),
+                Some(entry) => (json!({"seq": entry.seq}), client.erase(room, entry.seq)),
                 None => return,
             },
             _ => return self.publish(turn, room),
         };
-        self.track(turn, write);
+        self.track(turn, room, fields, write);
+    }
+
+    /// Bans and mutes apply only to the private room.
+    fn change_member(&mut self, turn: &mut Turn<'_, '_>, room: &str) {
+        let client = self.client();
+        let user = turn.pick(&USERS);
+        let choice = turn.scene.random.below(100);
+        let room = if choice < 28 { TEAM } else { turn.pick(&[TEAM, room]) };
+        let (mut fields, write) = match choice {
+            0..7 => (json!({"role": "banned"}), client.member_set(room, user, Role::Banned)),
+            7..14 => (json!({"role": "reader"}), client.member_set(room, user, Role::Reader)),
+            14..19 => (json!({"muted": true}), client.member_mute(room, user, Mute::On)),
+            19..28 => (json!({"muted": false}), client.member_mute(room, user, Mute::Off)),
+            28..48 => (json!({}), client.member_remove(room, user)),
+            48..55 => (json!({"role": null}), client.member_add(room, user)),
+            _ => (json!({"role": "member"}), client.member_set(room, user, Role::Member)),
+        };
+        fields["user"] = json!(user);
+        self.track(turn, room, fields, write);
     }
 
     /// Creates the rooms that do not exist. A fork may have lost any of them.
@@ -248,6 +288,13 @@ impl App {
     pub(super) fn create_room(&mut self, turn: &mut Turn<'_, '_>, room: &str) {
         let kind = if room == TEAM { RoomKind::Private } else { RoomKind::Open };
         let members = USERS.map(|user| (user, Role::Member));
-        self.track(turn, self.client().room_create(room, kind, &members, RoomSettings::default()));
+        let fields =
+            json!({"kind": kind, "members": USERS.map(|user| json!({"user": user, "role": "member"}))});
+        self.track(
+            turn,
+            room,
+            fields,
+            self.client().room_create(room, kind, &members, RoomSettings::default()),
+        );
     }
 }

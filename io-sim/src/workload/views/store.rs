@@ -6,6 +6,8 @@ use serde_json::Value;
 use tigerchat_client_sim::json::Hex;
 use tigerchat_client_sim::{ErrorCode, Failure, QueuedWrite, Receipt, ServerError, Ticket, is_keyed};
 
+use super::ROOMS;
+use super::markers::{ExpectedMarker, Heads};
 use super::proxy::{Command, code_of};
 use super::steps::HUGE_BODY;
 use super::turn::{Turn, number, text};
@@ -24,6 +26,8 @@ pub(super) struct Item {
     is_in_flight: bool,
     /// An attempt with its current key had no answer, or an unknown outcome.
     is_in_doubt: bool,
+    /// An error of one of its attempts may have left the client in doubt.
+    had_vague_error: bool,
     /// A marker has had its final answer.
     is_answered: bool,
 }
@@ -37,6 +41,7 @@ impl Item {
             last_error: None,
             attempts: 0,
             is_in_flight: false,
+            had_vague_error: false,
             is_answered: false,
         }
     }
@@ -48,6 +53,21 @@ impl Item {
 
     pub(super) fn room(&self) -> &str {
         text(&self.params["room"])
+    }
+
+    /// Whether the client knows that it is not committed.
+    pub(super) fn is_cancellable(&self) -> bool {
+        !(self.is_in_flight || self.is_in_doubt || self.had_vague_error)
+    }
+
+    pub(super) fn is_delayed(&self) -> bool {
+        self.last_error.is_some_and(|code| code.entry().temporary)
+    }
+
+    /// Whether an erasure may move ahead of it.
+    fn may_be_overtaken(&self) -> bool {
+        ["publish", "edit", "react", "erase"].contains(&&*self.write.method)
+            && self.params["expect_seq"].is_null()
     }
 
     fn epoch(&self) -> u64 {
@@ -87,10 +107,16 @@ pub(super) struct Store {
     pub(super) items: BTreeMap<Ticket, Item>,
     /// The bodies of the messages that were refused since the application last looked.
     pub(super) refused: Vec<String>,
+    /// The outcomes of writes since the application last looked.
+    pub(super) outcomes: BTreeMap<Ticket, Result<Receipt, Failure>>,
+    /// The mentions of each body that has any.
+    pub(super) mentions: BTreeMap<String, Value>,
     /// The bodies that have come back with the backup.
     pub(super) requeued: BTreeSet<String>,
     /// Some fields of each write or marker that the application has asked for, until it is stored.
     pub(super) expected: Vec<Value>,
+    pub(super) expected_markers: Vec<ExpectedMarker>,
+    heads: Heads,
     user: u32,
     pipeline: usize,
     /// The writes that have left the store, and whose outcome comes next.
@@ -113,12 +139,56 @@ impl Store {
     /// The writes for a new process, in an order that it must not rely on.
     pub(super) fn load(&mut self) -> Vec<QueuedWrite> {
         self.epochs.clear();
+        self.outcomes.clear();
+        self.heads = Heads::default();
         self.items.values_mut().for_each(|item| *item = Item::new(item.write.clone()));
         self.items.values().rev().map(|item| item.write.clone()).collect()
     }
 
     pub(super) fn writes(&self) -> impl Iterator<Item = &Item> {
         self.items.values().filter(|item| !item.is_marker())
+    }
+
+    /// The least epoch that the client must know of a room, or zero.
+    pub(super) fn known_epoch(&self, room: &str) -> u64 {
+        if let Some(Epoch::AtLeast(epoch)) = self.epochs.get(room) { *epoch } else { 0 }
+    }
+
+    pub(super) fn expect_marker(&mut self, room: &'static str, seq: Option<u64>, is_offline: bool) {
+        let least_epoch = self.known_epoch(room);
+        let seq = seq.map(|seq| seq..=seq).or_else(|| self.heads.marker_in(room, is_offline));
+        self.expected_markers.extend(seq.map(|seq| ExpectedMarker { room, seq, least_epoch }));
+    }
+
+    /// Checks that no room waits for another, and no erasure for slow mode. The connection must have capacity.
+    pub(super) fn check_progress(&self) -> Result<(), String> {
+        for room in ROOMS {
+            let queue = || self.writes().filter(|it| it.room() == room);
+            let Some(first) = queue().next() else { continue };
+            if queue().all(|it| it.attempts == 0) {
+                return Err(format!("does not send {:?}", first.write));
+            }
+
+            let is_slowed = first.last_error == Some(ErrorCode::SlowMode) && !first.is_in_flight;
+            let erasure =
+                queue().take_while(|it| it.may_be_overtaken()).find(|it| it.write.method == "erase");
+            if is_slowed && erasure.is_some_and(|it| it.attempts == 0) {
+                return Err(format!("lets an erasure in {room} wait for slow mode"));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_delays(&self, delays: &[(Ticket, ServerError)]) -> Result<(), String> {
+        let is_listed = |item: &Item| {
+            let listed = delays.iter().filter(|(ticket, _)| *ticket == item.write.ticket);
+            listed.map(|(_, error)| error.kind()).eq([item.last_error])
+        };
+        let are_stored = delays.iter().all(|(ticket, _)| self.items.contains_key(ticket));
+        if are_stored && self.writes().filter(|it| it.is_delayed()).all(is_listed) {
+            return Ok(());
+        }
+        Err(format!("lists the delays {delays:?}, which are not those of its writes"))
     }
 
     pub(super) fn back_up(&mut self) {
@@ -189,6 +259,14 @@ impl Store {
 
         let has_field = |(name, value): (&String, &Value)| item.params[name] == *value;
         self.expected.retain(|fields| !fields.as_object().into_iter().flatten().all(has_field));
+        if item.is_marker() {
+            let seq = number(&item.params["seq"]);
+            self.expected_markers.retain(|it| {
+                it.room != item.room() || !it.seq.contains(&seq) || item.epoch() < it.least_epoch
+            });
+        }
+
+        self.mentions.extend(item.body().zip(item.params.get("mentions").cloned()));
         self.items.insert(item.write.ticket, item);
         Ok(())
     }
@@ -215,6 +293,13 @@ impl Store {
         if has_conditions && number(&params["epoch"]) != item.epoch() {
             return Err(format!("sends {method} {params}, which is bound to the epoch {}", item.epoch()));
         }
+        let mut fields = item.params.as_object().into_iter().flatten();
+        if *method != item.write.method
+            || fields.any(|(name, it)| name != "known_epoch" && params[name] != *it)
+        {
+            return Err(format!("sends {method} {params} for {:?}", item.write));
+        }
+
         item.is_in_flight = true;
         item.attempts += 1;
 
@@ -224,12 +309,8 @@ impl Store {
             Vec::from_iter(self.writes().filter(|it| it.room() == room && it.write.ticket < ticket));
         let is_pipelined =
             |it: &&Item| it.write.method == "publish" && (it.is_in_flight || it.last_error.is_some());
-        let may_be_overtaken = |it: &&Item| {
-            ["publish", "edit", "react", "erase"].contains(&&*it.write.method)
-                && it.params["expect_seq"].is_null()
-        };
         let is_promoted =
-            method == "erase" && self.slowed.contains(room) && earlier.iter().all(may_be_overtaken);
+            method == "erase" && self.slowed.contains(room) && earlier.iter().all(|it| it.may_be_overtaken());
         if is_promoted || (earlier.len() < self.pipeline && earlier.iter().all(is_pipelined)) {
             return Ok(());
         }
@@ -239,6 +320,7 @@ impl Store {
     pub(super) fn on_frame(&mut self, frame: &Value, command: Option<&Command>) {
         let error = &frame["error"];
         self.follow_epochs(frame, command);
+        self.heads.on_frame(frame, command);
         let Some(command) = command else { return };
 
         for item in self.items.values_mut().filter(|item| item.room() == text(&command.params["room"])) {
@@ -249,6 +331,8 @@ impl Store {
 
             item.is_in_flight = false;
             item.last_error = code_of(error);
+            item.had_vague_error |=
+                !matches!(item.last_error, Some(ErrorCode::SlowMode | ErrorCode::RateLimited));
             match item.last_error {
                 Some(ErrorCode::OutcomeUnknown) => item.is_in_doubt = true,
                 Some(ErrorCode::KeyTooOld) => self.forgotten.extend(item.write.key),
@@ -292,6 +376,7 @@ impl Store {
         result: &Result<Receipt, Failure>,
         has_features: bool,
     ) -> Result<(), String> {
+        self.outcomes.insert(ticket, result.clone());
         if *result == Err(Failure::Closed) && self.items.contains_key(&ticket) {
             return Ok(());
         }
@@ -301,10 +386,7 @@ impl Store {
         // Only the room's history can tell what has become of a forgotten key.
         let is_forgotten = item.write.key.is_some_and(|key| self.forgotten.contains(&key));
         let may_be_absent = is_forgotten || !(item.is_in_doubt || item.is_in_flight);
-        let may_be_stored = is_forgotten
-            || item.is_in_doubt
-            || item.attempts > 1
-            || item.last_error.is_some_and(|code| code.entry().temporary);
+        let may_be_stored = is_forgotten || item.is_in_doubt || item.attempts > 1 || item.is_delayed();
         let is_final = |error: &ServerError| match error.kind() {
             Some(ErrorCode::Malformed | ErrorCode::KeyConflict) => false,
             Some(ErrorCode::KeyFromFuture) => turn.world.drawn.clocks.is_some(),

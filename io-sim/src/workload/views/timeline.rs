@@ -3,16 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use tigerchat_client_sim::views::{Delivery, Message, Timeline, TimelineOptions, TimelineValue, ViewStatus};
-use tigerchat_client_sim::{Client, Failure, Pending};
+use tigerchat_client_sim::views::{
+    Delivery, Message, MessageId, Timeline, TimelineOptions, TimelineValue, ViewStatus,
+};
+use tigerchat_client_sim::{Client, Failure, Pending, PublishOptions, Ticket};
 
-use super::HALL;
 use super::device::Device;
 use super::inbox::same;
 use super::proxy::ALTERED;
 use super::store::{Item, Store};
 use super::truth::{Room, Truth};
 use super::turn::{Turn, VIEWS, items, number, ready, text};
+use super::{HALL, USERS};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
@@ -86,13 +88,31 @@ impl TimelineScreen {
 
     pub(super) fn send(&self, turn: &mut Turn<'_, '_>, device: &mut Device) {
         let body = turn.unique_text();
-        device.expect_write(json!({"room": self.room, "body": body, "parent": self.thread}));
-        drop(self.view.send(&body));
+        let mentions = turn.percent(25).then(|| [turn.pick(&USERS)]);
+        device.expect_write(
+            json!({"room": self.room, "body": body, "parent": self.thread, "mentions": mentions}),
+        );
+        drop(match mentions {
+            Some(users) => self.view.send_with(&body, PublishOptions::default().mentions(&users)),
+            None => self.view.send(&body),
+        });
     }
 
-    pub(super) fn retry(&self, device: &mut Device, failed: &Message) {
-        device.expect_write(json!({"room": self.room, "body": failed.text(), "parent": failed.parent}));
-        drop(self.view.retry(failed.id));
+    pub(super) fn retry(&self, turn: &mut Turn<'_, '_>, device: &mut Device, failed: &Message) {
+        let mentions = device.store.mentions.get(&body_of(failed).unwrap_or_default());
+        let fields =
+            json!({"room": self.room, "body": failed.text(), "parent": failed.parent, "mentions": mentions});
+        device.expect_write(fields);
+
+        let is_refused = matches!(ready(self.view.retry(failed.id)), Some(Err(_)));
+        if self.view.current().messages.iter().any(|it| it.id == failed.id) != is_refused {
+            turn.violate(VIEWS, format_args!("a retry loses or doubles the failed message {}", failed.id));
+        }
+    }
+
+    /// The id of the pending message that has this ticket.
+    pub(super) fn pending_id(&self, ticket: Ticket) -> Option<MessageId> {
+        pending_in(&self.shown).map(|it| it.id).find(|id| ticket_of(*id) == Some(ticket))
     }
 
     pub(super) fn mark_read(&mut self, user: &str, store: &mut Store) {
@@ -100,9 +120,10 @@ impl TimelineScreen {
         if let Some(newest) = newest {
             self.marked = newest.seq;
             // An own message counts only once its entry has arrived.
-            store
-                .expected
-                .extend((newest.author != user).then(|| json!({"room": self.room, "seq": newest.seq})));
+            if newest.author != user {
+                let epoch = epoch_of(newest.id);
+                store.expected.push(json!({"room": self.room, "seq": newest.seq, "known_epoch": epoch}));
+            }
         }
         drop(self.view.mark_read());
     }
@@ -138,8 +159,16 @@ impl TimelineScreen {
             ViewStatus::Failed(Failure::ChainBroken { seq }) if turn.scene.altered.contains(seq) => Ok(()),
             _ if self.has_ended => Err("has ended".into()),
             _ if self.view.current() != self.shown => Err("has changed without notice".into()),
+            _ if device.has_connected && pending_in(&self.shown).any(|it| it.author != turn.name) => {
+                Err("has a pending message without its author".into())
+            }
             _ => self.check_outbox(store).and(self.check_loads()).and_then(|()| {
-                before.map_or(Ok(()), |before| self.check_change(&before, store, turn.scene.is_forked))
+                let Some(before) = before else { return Ok(()) };
+                let is_forked = turn.scene.is_forked || device.proxy.has_forked();
+                if self.room == HALL && !is_forked && !turn.scene.rooms.firsts().contains_key(HALL) {
+                    self.check_continuity(&before, store)?;
+                }
+                self.check_change(&before, store, is_forked)
             }),
         };
         if let Err(what) = verdict {
@@ -161,16 +190,18 @@ impl TimelineScreen {
 
     /// The pending messages are those of the outbox, except that an entry may arrive before its receipt.
     fn check_outbox(&self, store: &Store) -> Result<(), String> {
-        let pending = self.shown.messages.iter().filter(|it| matches!(it.delivery, Delivery::Pending(_)));
-        let mut pending = BTreeMap::from_iter(pending.map(|it| (body_of(it), &it.delivery)));
+        if !pending_in(&self.shown).map(|it| it.id).is_sorted() {
+            return Err("has pending messages out of order".into());
+        }
+
+        let mut pending = BTreeMap::from_iter(pending_in(&self.shown).map(|it| (body_of(it), &it.delivery)));
 
         let belongs =
             |it: &&Item| it.write.method == "publish" && it.room() == self.room && self.lists(&it.params);
         for item in store.writes().filter(belongs) {
-            let is_delayed = item.last_error.is_some_and(|code| code.entry().temporary);
             match pending.remove(&item.body()) {
                 None if item.write.key.is_none() => return Err(format!("lacks the unsent {}", item.params)),
-                Some(Delivery::Pending(None)) if is_delayed => {
+                Some(Delivery::Pending(None)) if item.is_delayed() => {
                     return Err(format!("hides why {} waits", item.params));
                 }
                 _ => {}
@@ -182,6 +213,24 @@ impl TimelineScreen {
             .map_or(Ok(()), |body| Err(format!("has {body:?} as pending, which is not in the outbox")))
     }
 
+    /// In a room that loses nothing, a timeline keeps its value, and an acknowledged message waits for its entry.
+    fn check_continuity(&self, before: &TimelineValue, store: &Store) -> Result<(), String> {
+        if before.status != ViewStatus::Ready || matches!(self.shown.status, ViewStatus::Failed(_)) {
+            return Ok(());
+        }
+        if self.shown.status == ViewStatus::Loading {
+            return Err("starts again without cause".into());
+        }
+
+        let newest = self.shown.messages.iter().filter_map(|it| it.seq).max();
+        let is_at_end = !self.shown.has_newer && (newest.is_some() || !self.shown.has_older);
+        let outcomes = pending_in(before).filter_map(|it| store.outcomes.get(&ticket_of(it.id)?));
+        match outcomes.flatten().find(|receipt| is_at_end && Some(receipt.seq) > newest) {
+            Some(receipt) => Err(format!("drops the acknowledged message {}", receipt.seq)),
+            None => Ok(()),
+        }
+    }
+
     fn check_change(&self, before: &TimelineValue, store: &Store, is_forked: bool) -> Result<(), String> {
         let messages = &self.shown.messages;
         if BTreeSet::from_iter(messages.iter().map(|it| it.id)).len() < messages.len() {
@@ -191,7 +240,7 @@ impl TimelineScreen {
             return Err("has a body that does not match the chain".into());
         }
 
-        for old in before.messages.iter().filter(|it| matches!(it.delivery, Delivery::Pending(_))) {
+        for old in pending_in(before) {
             let body = body_of(old).unwrap_or_default();
             let same_id = messages.iter().find(|it| it.id == old.id);
             if store.refused.contains(&body)
@@ -286,6 +335,20 @@ impl TimelineScreen {
         }
         Ok(())
     }
+}
+
+fn pending_in(value: &TimelineValue) -> impl Iterator<Item = &Message> {
+    value.messages.iter().map(|it| &**it).filter(|it| matches!(it.delivery, Delivery::Pending(_)))
+}
+
+/// The ticket of a message that this process has queued.
+fn ticket_of(id: MessageId) -> Option<Ticket> {
+    id.to_string().strip_prefix("own:")?.parse().ok().map(Ticket)
+}
+
+/// The epoch of a message that has come from the server.
+fn epoch_of(id: MessageId) -> Option<u64> {
+    id.to_string().split_once(':')?.0.parse().ok()
 }
 
 pub(super) fn body_of(message: &Message) -> Option<String> {

@@ -130,6 +130,10 @@ pub(super) fn number(value: &Value) -> u64 {
     value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or(0)
 }
 
+pub(super) fn millis(value: &Value) -> Duration {
+    Duration::from_millis(number(value))
+}
+
 pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

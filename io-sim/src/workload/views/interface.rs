@@ -1,0 +1,163 @@
+//! The SDK's typed calls, each with the command that the manual gives for it.
+
+use serde_json::{Value, json};
+use tigerchat_client_sim::{Client, Commands, InboxSettings, ListQuery, ProfileChange, Result};
+
+use super::app::App;
+use super::turn::Turn;
+use super::{BACKEND, POPUP, USERS};
+
+/// The methods that would disturb the run, or need what it lacks. The proxy refuses them in place of the edge.
+pub(super) const WITHHELD: [&str; 15] = [
+    "room_open",
+    "direct_open",
+    "receipt",
+    "report",
+    "revoke",
+    "user_delete",
+    "user_set",
+    "handshake",
+    "device_remove",
+    "key_package_claim",
+    "export",
+    "import",
+    "confirm",
+    "upload",
+    "download",
+];
+
+impl App {
+    /// Makes a call, unless one of its method is unanswered.
+    fn call<T, F: Future<Output = Result<T>> + 'static>(
+        &mut self,
+        turn: &Turn<'_, '_>,
+        method: &'static str,
+        params: Value,
+        start: impl FnOnce(Client) -> F,
+    ) {
+        if self.calls.has(method) {
+            return;
+        }
+
+        let known_epoch = params["room"].as_str().map_or(0, |room| self.device.store.known_epoch(room));
+        self.device.attempts.begin(turn.now(), method, params, known_epoch);
+        let outcome = start(self.client());
+        self.calls.add_call(&self.device, turn.now(), method, outcome);
+    }
+
+    pub(super) fn delete_popup(&mut self, turn: &Turn<'_, '_>) {
+        self.call(turn, "room_delete", json!({"room": POPUP}), |it| it.room_delete(POPUP));
+    }
+
+    pub(super) fn mark_read(&mut self, turn: &Turn<'_, '_>, room: &'static str, seq: Option<u64>) {
+        let is_offline = self.device.is_offline();
+        self.device.store.expect_marker(room, seq, is_offline);
+        let outcome = self.client().read(room, seq);
+        self.calls.add_call(&self.device, turn.now(), "read", outcome);
+    }
+
+    pub(super) fn signal(&mut self, turn: &Turn<'_, '_>, room: &str) {
+        let body = signal_body(self.name, room);
+        self.call(turn, "signal", json!({"room": room, "body": body}), |it| it.signal(room, &body));
+    }
+
+    pub(super) fn change_blocks(&mut self, turn: &mut Turn<'_, '_>) {
+        let others = Vec::from_iter(USERS.into_iter().chain([BACKEND]).filter(|it| *it != self.name));
+        let user = turn.pick(&others);
+        if turn.percent(63) {
+            self.call(turn, "block", json!({"user": user}), |it| it.block(user));
+        } else {
+            self.call(turn, "unblock", json!({"user": user}), |it| it.unblock(user));
+        }
+    }
+
+    pub(super) fn change_inbox(&mut self, turn: &mut Turn<'_, '_>, room: &str) {
+        let is_on = turn.percent(50);
+        let empty = InboxSettings::default();
+        let (settings, params) = match turn.scene.random.below(100) {
+            0..45 => (empty.silenced(is_on), json!({"room": room, "silenced": is_on})),
+            45..83 => (empty.hidden(is_on), json!({"room": room, "hidden": is_on})),
+            _ => (empty.hidden_until_message(), json!({"room": room, "hidden": true, "until_message": true})),
+        };
+        self.call(turn, "inbox_set", params, |it| it.inbox_set(room, settings));
+    }
+
+    /// Makes a read that no view needs. The SDK must be able to parse the edge's reply.
+    pub(super) fn look_up(&mut self, turn: &mut Turn<'_, '_>, room: &str) {
+        let user = turn.pick(&USERS);
+        match turn.scene.random.below(5) {
+            0 => self.call(turn, "room_info", json!({"room": room}), |it| it.room_info(room)),
+            1 => self.call(turn, "whoami", json!({}), |it| it.whoami()),
+            2 => self.call(turn, "status", json!({}), |it| it.status()),
+            3 => self.call(turn, "devices", json!({"users": [user]}), |it| it.devices(&[user])),
+            _ => {
+                let query = ListQuery::default().after(user).limit(1).linearizable();
+                let params = json!({"room": room, "after": user, "limit": 1, "consistency": "linearizable"});
+                self.call(turn, "members", params, |it| it.members(room, query));
+            }
+        }
+    }
+
+    /// Calls one of the [`WITHHELD`] methods.
+    pub(super) fn call_withheld(&mut self, turn: &mut Turn<'_, '_>, room: &str) {
+        let user = turn.pick(&USERS);
+        let is_on = turn.percent(50);
+        let method = turn.pick(&WITHHELD);
+        let device = json!({"user": user, "device": "d"});
+        match method {
+            "room_open" => self.call(turn, method, json!({"room": room}), |it| it.room_open(room)),
+            "direct_open" => self.call(turn, method, json!({"users": [user]}), |it| it.direct_open(&[user])),
+            "receipt" => {
+                self.call(turn, method, json!({"room": room, "seq": 2}), |it| {
+                    it.signed_receipt(room, Some(2))
+                });
+            }
+            "report" => {
+                let params = json!({"room": room, "seq": 2, "reason": "spam"});
+                self.call(turn, method, params, |it| it.report(room, 2, Some("spam")));
+            }
+            "revoke" if is_on => self.call(turn, method, json!({"all": true}), |it| it.revoke_all()),
+            "revoke" => self.call(turn, method, json!({"user": user}), |it| it.revoke(user)),
+            "user_delete" => {
+                let params = json!({"user": user, "erase": is_on});
+                self.call(turn, method, params, |it| it.user_delete(user, is_on));
+            }
+            "user_set" => {
+                let change = ProfileChange::default().user(user).name("n").avatar("a").meta(&1);
+                let params = json!({"user": user, "name": "n", "avatar": "a", "meta": 1});
+                self.call(turn, method, params, |it| it.user_set(change));
+            }
+            "handshake" => {
+                let params = json!({"room": room, "basis": 2, "data": "d", "fence": is_on});
+                self.call(turn, method, params, |it| it.handshake(room, 2, "d", is_on));
+            }
+            "device_remove" => self.call(turn, method, device, |it| it.device_remove(user, "d")),
+            "key_package_claim" => self.call(turn, method, device, |it| it.key_package_claim(user, "d")),
+            "export" => {
+                let params = json!({"room": room, "to": "west", "after": "p"});
+                self.call(turn, method, params, |it| it.export(room, "west", Some("p")));
+            }
+            "import" => {
+                self.call(turn, method, json!({"room": room, "batch": "b"}), |it| it.import(room, "b"))
+            }
+            "confirm" => {
+                let params = json!({"room": room, "to": "west", "position": "p"});
+                self.call(turn, method, params, |it| it.confirm(room, "west", "p"));
+            }
+            "upload" => {
+                let params = json!({"room": room, "size": 2, "sha256": "s", "content_type": "t"});
+                self.call(turn, method, params, |it| it.upload_url(room, 2, "s", "t"));
+            }
+            "download" => {
+                let params = json!({"room": room, "seq": 2, "attachment": "a", "name": "n"});
+                self.call(turn, method, params, |it| it.download_url(room, 2, "a", "n"));
+            }
+            _ => unreachable!("{method} has no call"),
+        }
+    }
+}
+
+/// A body from which a subscriber can tell whether the signal has the right user and room.
+pub(super) fn signal_body(user: &str, room: &str) -> String {
+    format!("{user} types in {room}")
+}
