@@ -3,6 +3,7 @@
 //! A driver asks the nodes, waits, prints, and sends the orders.
 
 pub mod recover;
+pub mod region;
 pub mod split;
 mod survey;
 

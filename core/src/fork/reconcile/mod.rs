@@ -6,14 +6,18 @@
 //!
 //! | module | job |
 //! |---|---|
+//! | `evidence` | chooses the witnesses that are read and settled |
 //! | `witness` | reads a data file from before the fork |
 //! | `rooms`, `members`, `people`, `retention` | compare its findings with the current shards |
 //! | `deletion` | repeats a user's deletion with the commands of release 3 |
 //! | `directory` | compares a lost copy of the directory with the current one |
+//! | [`execution`] | skips and carries out the steps |
 //! | `permits` | recognizes the procedure's requests, for the audit log |
 
 mod deletion;
 mod directory;
+mod evidence;
+pub mod execution;
 mod members;
 mod people;
 mod permits;
@@ -30,6 +34,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 pub use self::directory::{amend_backup, plan_directory};
+pub use self::evidence::{Conclusion, Evidence, Findings, OldFile, WitnessName};
 use self::members::Member;
 pub use self::permits::{Reading, read_by, repeated_by};
 use self::rooms::Newer;
@@ -191,6 +196,11 @@ impl Step {
     #[must_use]
     pub fn id(&self) -> String {
         format!("{:08x}", Digest::of(self.what.as_bytes()).short() >> 32)
+    }
+
+    #[must_use]
+    pub fn is_repeat(&self) -> bool {
+        matches!(self.verdict, Verdict::Repeat { .. })
     }
 
     /// Whether it erases a user's entries on every shard. It must follow all other steps, which may make rooms immutable.

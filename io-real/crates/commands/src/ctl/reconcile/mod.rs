@@ -1,7 +1,5 @@
 //! `tigerctl reconcile`, which `recover`, `region promote` and `region rejoin` also run. It gathers the witnesses of the
 //! cluster's forks, and shows and carries out the plan of [`tigerchat_core::fork::reconcile`].
-//!
-//! Invariant: witnesses are settled only when every step is done, left out for a reason, or skipped by the operator.
 
 mod saved;
 mod steps;
@@ -13,8 +11,7 @@ use std::time::Duration;
 
 use tigerchat_core::chat::lost::LostKind;
 use tigerchat_core::directory::Directory;
-use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::fork::reconcile::{Planner, Step, Unreadable, Verdict, plan_directory};
+use tigerchat_core::fork::reconcile::{Conclusion, Evidence, OldFile, Planner, Step, Unreadable, execution};
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::types::ShardId;
 use tigerchat_node::config::Overrides;
@@ -24,8 +21,6 @@ use tigerchat_runtime::stdout::printable;
 
 use self::saved::Saved;
 pub(crate) use self::steps::result_line;
-use self::witnesses::Evidence;
-pub(super) use self::witnesses::OldFile;
 use super::fleet::{Fleet, FleetError, Seen, primary};
 use super::shards::reported;
 use super::terminal;
@@ -82,16 +77,12 @@ fn now() -> u64 {
     system_time().as_nanos() as u64
 }
 
-fn is_repeat(step: &Step) -> bool {
-    matches!(step.verdict, Verdict::Repeat { .. })
-}
-
 impl Procedure<'_> {
     /// `old` are the files of a lost region.
     pub(super) fn run(&self, fleet: &mut Fleet, old: Vec<OldFile>) -> Result<(), Failure> {
         let nodes = fleet.survey();
         let saved = self.out.filter(|_| !self.choices.dry_run).map(Saved::open).transpose()?;
-        let evidence = Evidence::gather(fleet, &nodes, old, saved)?;
+        let evidence = witnesses::gather(fleet, &nodes, old, saved)?;
 
         let mut sessions = self.sessions(fleet.directory(), &nodes, &evidence)?;
         let mut plan = self.plan(fleet, &evidence, &mut sessions)?;
@@ -102,43 +93,27 @@ impl Procedure<'_> {
             return Ok(());
         }
 
-        if plan.iter().any(is_repeat) && !self.is_confirmed && stdin().is_terminal() {
+        if plan.iter().any(Step::is_repeat) && !self.is_confirmed && stdin().is_terminal() {
             terminal::confirm("Carry out this plan?")?;
 
             // Users have continued while the operator read the plan.
             let approved = std::mem::replace(&mut plan, self.plan(fleet, &evidence, &mut sessions)?);
-            for step in plan.iter_mut().filter(|it| is_repeat(it)) {
-                if !approved.iter().any(|it| is_repeat(it) && it.what == step.what) {
-                    step.verdict = Verdict::Waits("it was not in the plan".into());
-                }
-            }
-            for step in plan.iter().filter(|it| !is_repeat(it) && !approved.contains(it)) {
+            execution::hold_unapproved(&mut plan, &approved);
+            for step in plan.iter().filter(|it| !it.is_repeat() && !approved.contains(it)) {
                 println!("{}", result_line(step));
             }
         }
 
         steps::carry_out(fleet, &mut sessions, &mut plan);
         await_comparison(fleet, &evidence, &mut sessions, COMPARED_WITHIN);
-        let waiting = plan.iter().filter(|it| matches!(it.verdict, Verdict::Waits(_))).count();
-        if waiting == 0 {
-            return evidence.settle(fleet);
-        }
-
-        // Nodes set unsettled files aside. Those would bring a skipped step back, so --skip must cover all that waits.
-        let postponed = plan.iter().filter(|it| it.verdict.may_follow_rejoin()).count();
-        if self.is_rejoin && postponed == waiting && self.choices.skip.is_empty() {
-            println!(
+        match evidence.conclude(&plan, self.is_rejoin, &self.choices.skip).map_err(FleetError::from)? {
+            Conclusion::Settle(names) => witnesses::settle(fleet, names)?,
+            Conclusion::Postpone(waiting) => println!(
                 "warning: {waiting} of the steps are NOT DONE, so the old files are set aside: run `tigerctl reconcile` \
                  after the upgrade"
-            );
-            return Ok(());
+            ),
         }
-
-        let cause = format!(
-            "{waiting} of the steps are NOT DONE, so the old files stay as they are: correct the causes and repeat the \
-             command, or give up those steps with --skip"
-        );
-        Err(FleetError::Refused(ErrorCode::LossUnsettled, cause).into())
+        Ok(())
     }
 
     fn sessions(
@@ -176,15 +151,8 @@ impl Procedure<'_> {
         let credentials = fleet.config.credentials(&Overrides::from_process(Vec::new()))?;
         let own_key = credentials.map(|it| it.signer.public().to_bytes());
 
-        let mut plan = evidence.unread.clone();
-        for lost in &evidence.directories {
-            // The newest copy comes first, and decides.
-            for step in plan_directory(lost, fleet.log(), own_key) {
-                plan.extend(plan.iter().all(|it| it.what != step.what).then_some(step));
-            }
-        }
-        plan.extend(Planner::new(sessions, fleet.directory(), now()).plan(&evidence.witnesses));
-        steps::skip(&mut plan, &self.choices.skip)?;
+        let mut plan = evidence.plan(fleet.log(), sessions, own_key, now());
+        execution::skip(&mut plan, &self.choices.skip).map_err(FleetError::from)?;
         Ok(plan)
     }
 }
@@ -200,7 +168,7 @@ fn await_comparison(fleet: &mut Fleet, evidence: &Evidence, sessions: &mut Sessi
 
     let mut tenants = Vec::from_iter(directory.tenants.iter().filter(|it| it.is_ready).map(|it| it.id));
     if !directory.exists() {
-        let changes = evidence.witnesses.iter().flat_map(|it| &it.changes);
+        let changes = evidence.witnesses().iter().flat_map(|it| &it.changes);
         tenants.extend(changes.filter(|it| it.kind == LostKind::DeleteUser).map(|it| it.tenant));
         tenants.dedup();
     }

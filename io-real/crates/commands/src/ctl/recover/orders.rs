@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use data_encoding::BASE64;
 use serde_json::Value;
+use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::directory::commands::recover::{
     Candidate, Location, NewGroup, RecoveryPlan, RecoveryTask,
 };
+use tigerchat_core::directory::commands::region::plan_directory_fork;
 use tigerchat_core::directory::commands::{Survey, title};
-use tigerchat_core::directory::{DirectoryLog, Recovery};
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::shard::lineage::Survivor;
-use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_core::types::{ClusterId, ShardId};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_node::audit::statement::Action;
@@ -103,15 +102,8 @@ pub(in crate::ctl) fn recover_directory(fleet: &mut Fleet, node: &str) -> Result
     let nodes = fleet.survey();
     let log = fleet.log().clone();
     let directory = log.directory();
-    let host = directory
-        .node_named(node)
-        .ok_or_else(|| impossible(format!("the directory does not list node {node}")))?;
-
-    let first = (host.id, &Survivor::default());
-    let planned =
-        Recovery::plan(directory, &reported(directory, &nodes), (DIRECTORY, new_id()), first, unix_seconds());
-    let mut recovery = planned?;
-    recovery.plan.source = None;
+    let recovery =
+        plan_directory_fork(directory, &reported(directory, &nodes), node, new_id(), unix_seconds())?;
     order_directory(fleet, &Order::of(&recovery, directory), &log)
 }
 

@@ -6,9 +6,10 @@ mod status;
 
 use std::process::ExitCode;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use tigerchat_core::directory::{Directory, ShardCopy, balancer};
+use tigerchat_core::directory::Directory;
+use tigerchat_core::directory::commands::region::{self, SwitchRetry};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_node::audit::statement::Action;
 use tigerchat_node::config::nodes::Node;
@@ -16,7 +17,7 @@ use tigerchat_runtime::error::Failure;
 use tigerchat_runtime::net::error::LinkError;
 
 pub(super) use self::status::{summary, to_json};
-use super::fleet::{Fleet, FleetError, Seen};
+use super::fleet::{Fleet, FleetError, Seen, survey_of};
 use super::health::{of_cluster, warn_of_differences};
 use super::shards::reported;
 use super::{placement, roster};
@@ -25,10 +26,6 @@ use crate::cli::region::{Region, RegionCommand};
 
 /// Nodes in one action, whose size is limited. The first must have one for each replica of a shard.
 const NODES_AT_ONCE: usize = 7;
-/// How long a switch waits for mirrors that lag.
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
-/// Each refusal is a line in the audit log.
-const ASK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) fn run(
     fleet: &mut Fleet,
@@ -53,7 +50,8 @@ pub(super) fn run(
         RegionCommand::Rejoin(args) => rejoin::run(fleet, shard, args, is_confirmed)?,
         RegionCommand::Remove(Region { name, .. }) => {
             fleet.require_directory()?;
-            rejoin::check_removal(fleet, name)?;
+            let survey = survey_of(&fleet.survey());
+            region::rejoin::check_removal(fleet.directory(), &survey, name).map_err(FleetError::from)?;
             if fleet.change(&Action::RegionRemove { region: name.clone() })? {
                 println!(
                     "the region {name} is removed: stop its nodes, and delete their data, which erasures no longer reach"
@@ -86,20 +84,7 @@ fn require_standby(fleet: &mut Fleet, name: Option<&str>) -> Result<(), FleetErr
     if let Err(silent @ FleetError::Refused(ErrorCode::PeerUnreachable, _)) = fleet.require_directory() {
         return Err(silent);
     }
-    let standby = fleet
-        .directory()
-        .standby()
-        .ok_or_else(|| invalid("the cluster has no standby region: run `tigerctl region add`".into()))?;
-    match name.filter(|name| *name != standby.name && *name != active(fleet)) {
-        Some(name) => {
-            Err(invalid(format!("expected the region {} or {}, found {name}", active(fleet), standby.name)))
-        }
-        None => Ok(()),
-    }
-}
-
-fn region_of<'a>(directory: &'a Directory, node: &str) -> Option<&'a str> {
-    directory.region_of(directory.node_named(node)?.id)
+    Ok(region::require_standby(fleet.directory(), name)?)
 }
 
 fn add(fleet: &mut Fleet, shard: &cli::Shard, args: &Region, is_confirmed: bool) -> Result<(), Failure> {
@@ -133,21 +118,19 @@ fn add(fleet: &mut Fleet, shard: &cli::Shard, args: &Region, is_confirmed: bool)
     Ok(())
 }
 
-/// The coordinator learns a moment later than `status` or `region add` that a mirror has caught up, so it is asked again.
 fn begin_switch(fleet: &mut Fleet, args: &Region) -> Result<(), FleetError> {
     let action = Action::RegionSwitch { region: args.name.clone() };
-    let not_ready = format!("{} ", ErrorCode::RegionNotReady.code());
-    let has_mirrors = fleet.directory().standby().is_some_and(|it| it.lost.is_none());
-    let deadline = Instant::now() + CATCH_UP_WITHIN.min(*args.wait.timeout);
+    let retry = SwitchRetry::new(fleet.directory(), *args.wait.timeout);
+    let start = Instant::now();
 
     loop {
-        match fleet.change(&action) {
-            Err(FleetError::Call { source: LinkError::Refused(message), .. })
-                if has_mirrors && message.starts_with(&not_ready) && Instant::now() < deadline =>
-            {
-                sleep(ASK_EVERY);
-            }
-            outcome => return outcome.map(drop),
+        let outcome = fleet.change(&action);
+        if let Err(FleetError::Call { source: LinkError::Refused(message), .. }) = &outcome
+            && let Some(pause) = retry.pause_after(message, start.elapsed())
+        {
+            sleep(pause);
+        } else {
+            return outcome.map(drop);
         }
     }
 }
@@ -165,29 +148,12 @@ fn settle(fleet: &mut Fleet, args: &Region) -> Result<(), FleetError> {
     fleet.poll(*args.wait.timeout, &mut look).map(drop)
 }
 
-/// What is unfinished. A node that is down does not count, as long as a majority is left.
+/// What is unfinished.
 fn obstacle(directory: &Directory, nodes: &[Seen]) -> Option<String> {
-    let (observed, is_lost) = (reported(directory, nodes), directory.standby()?.lost.is_some());
-    let open = directory.shards.values().filter(|shard| {
-        let copy = ShardCopy::of(directory, &observed, shard);
-        let down = copy.mirrors.iter().filter(|(it, _)| observed.live(it.node).is_none()).count();
-        let is_copied = is_lost
-            || shard.id.0 == 0
-            || (copy.current + down >= copy.wanted && 2 * copy.current > copy.wanted);
-        let has_voters = observed.leader(shard).is_some_and(|(_, leader)| {
-            shard.staying().all(|it| leader.voters.contains(&it.id) || observed.live(it.node).is_none())
-        });
-        !is_copied || !has_voters || directory.is_displaced(shard) || directory.is_handing_over(shard.id)
-    });
-    let count = Some(open.count()).filter(|count| *count > 0)?;
-    let plan = balancer::plan(directory, &observed);
     // The verdict has the progress of a state transfer.
-    let transfer = of_cluster(directory, nodes)
-        .problems
-        .into_iter()
-        .map(|it| it.text)
-        .find(|text| text.contains(": block "));
-    let detail =
-        transfer.or(plan.waits.last().cloned()).or(plan.next.map(|step| step.reason)).unwrap_or_default();
-    Some(format!("{count} of {} groups are not ready: {detail}", directory.shards.len()))
+    let transfer = || {
+        let problems = of_cluster(directory, nodes).problems;
+        problems.into_iter().map(|it| it.text).find(|text| text.contains(": block "))
+    };
+    region::obstacle(directory, &reported(directory, nodes), &transfer)
 }

@@ -2,59 +2,44 @@
 //!
 //! Invariant: nothing changes before every check has passed and the loss is accepted.
 
-use tigerchat_core::directory::{Directory, NodeState, ShardCopy};
-use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::shard::map::DIRECTORY;
+use tigerchat_core::directory::commands::region::{Promotion, PromotionStage, ShardOutlook};
+use tigerchat_core::types::ShardId;
 use tigerchat_node::audit::statement::Action;
 
-use super::{not_ready, region_of};
 use crate::cli::region::Promote;
-use crate::ctl::fleet::{Fleet, FleetError, Seen};
-use crate::ctl::recover::{describe, orders, title};
-use crate::ctl::shards::reported;
+use crate::ctl::fleet::{Fleet, FleetError, survey_of};
+use crate::ctl::recover::{describe, orders};
 
 pub(super) fn run(fleet: &mut Fleet, args: &Promote) -> Result<(), FleetError> {
     let name = args.region.name.as_str();
     super::require_standby(fleet, Some(name))?;
-    let nodes = fleet.survey();
+    let survey = survey_of(&fleet.survey());
     let directory = fleet.directory().clone();
-    let is_here = |node| directory.region_of(node) == Some(name);
-    let is_settled =
-        directory.shards.values().all(|it| is_here(it.replicas[0].node) && !directory.is_handing_over(it.id));
-    match (directory.standby().is_some_and(|it| it.lost.is_some()), directory.active_region() == Some(name)) {
-        (true, false) => {
-            return Err(not_ready(format!(
-                "a promotion has given up {name}: run `tigerctl region rejoin {name}`, or if the other region is lost, \
-                 `tigerctl recover --reclaim {name}`"
-            )));
+
+    let promotion = Promotion { region: name, is_partial: args.partial, accepts_loss: args.accept_loss };
+    match promotion.stage(&directory, &survey)? {
+        PromotionStage::New(outlooks) => {
+            show(fleet, name, &outlooks);
+            promotion.approve(&outlooks)?;
         }
-        (false, true) if is_settled => {
+        PromotionStage::Recorded => {}
+        PromotionStage::Needless => {
             println!("{name} is the active region already");
             return Ok(());
         }
-        (false, _) => check(fleet, &nodes, args)?,
-        (true, true) if args.partial => {}
-        (true, true) => require_quorums(&directory, &nodes)?,
     }
+
     // Each look at a node that is gone would wait for its timeout.
-    fleet.remotes.retain(|it| region_of(&directory, &it.name) == Some(name));
-    if !is_here(directory.shards[&DIRECTORY].replicas[0].node) {
-        let is_fit = |node: &&Seen| {
-            node.report.is_some()
-                && directory
-                    .node_named(&node.name)
-                    .is_some_and(|it| is_here(it.id) && it.state == NodeState::Active)
-        };
-        orders::recover_directory(
-            fleet,
-            &nodes.iter().find(is_fit).ok_or_else(|| not_ready(format!("no node of {name} answers")))?.name,
-        )?;
+    fleet.remotes.retain(|it| promotion.has_node(&directory, &it.name));
+    if let Some(node) = promotion.directory_host(&directory, &survey)? {
+        orders::recover_directory(fleet, node)?;
     }
     fleet.change(&Action::RegionPromote { region: name.into() })?;
     if args.partial {
         println!("{name} is the active region: `tigerctl region status` shows the shards that are not ready");
         return Ok(());
     }
+
     super::settle(fleet, &args.region)?;
     for shard in fleet.directory().data_shards() {
         if let Some((op, _)) = fleet.directory().promoted_at(shard.id) {
@@ -66,55 +51,17 @@ pub(super) fn run(fleet: &mut Fleet, args: &Promote) -> Result<(), FleetError> {
     Ok(())
 }
 
-/// Checks that a promotion can continue. Its groups begin with one voter, which may have acknowledged writes alone.
-fn require_quorums(directory: &Directory, nodes: &[Seen]) -> Result<(), FleetError> {
-    let observed = reported(directory, nodes);
-    for shard in directory.shards.values().filter(|it| !directory.is_displaced(it)) {
-        let first = shard.replicas[0].node;
-        if observed.live(first).is_none() && !directory.can_elect(&observed, shard) {
-            return Err(not_ready(format!(
-                "{} has no quorum without node {}: start that node, or if it is lost run `tigerctl recover`",
-                title(shard.id),
-                directory.nodes[&first].name
-            )));
-        }
-    }
-    Ok(())
-}
-
 /// Prints what would be kept.
-fn check(fleet: &Fleet, nodes: &[Seen], args: &Promote) -> Result<(), FleetError> {
-    let (name, directory) = (args.region.name.as_str(), fleet.directory());
-    if let Some(node) = nodes
-        .iter()
-        .find(|it| it.status.is_some() && region_of(directory, &it.name).is_some_and(|it| it != name))
-    {
-        let cause = format!(
-            "node {} of the other region answers: stop it, or run `tigerctl region switch {name}`, which loses nothing",
-            node.name
-        );
-        return Err(FleetError::Refused(ErrorCode::RegionAnswers, cause));
-    }
-    let (observed, mut unusable) = (reported(directory, nodes), 0);
-    for shard in directory.data_shards() {
-        let (id, is_here) = (shard.id.0, directory.region_of(shard.replicas[0].node) == Some(name));
-        let mut all = shard.replicas.iter().chain(directory.mirrors_of(shard.id));
-        let leads = all.any(|it| observed.replica(shard.id, it).is_some_and(|it| it.leads_for.is_some()));
-        match ShardCopy::of(directory, &observed, shard).furthest() {
-            _ if leads => println!("shard {id}: runs in {name} already"),
-            Ok((placed, it)) => describe(
-                fleet,
-                shard.id,
-                &format!("the mirror on node {}", directory.nodes[&placed.node].name),
-                it.op,
-                it.time,
-            ),
-            Err(cause) => {
-                println!(
-                    "shard {id}: cannot be promoted, because {}",
-                    if is_here { "its members here have no leader" } else { cause }
-                );
-                unusable += 1;
+fn show(fleet: &Fleet, region: &str, outlooks: &[(ShardId, ShardOutlook)]) {
+    for &(shard, outlook) in outlooks {
+        match outlook {
+            ShardOutlook::Running => println!("shard {}: runs in {region} already", shard.0),
+            ShardOutlook::Forked { node, op, time } => {
+                let source = format!("the mirror on node {}", fleet.directory().nodes[&node].name);
+                describe(fleet, shard, &source, op, time);
+            }
+            ShardOutlook::Unusable(cause) => {
+                println!("shard {}: cannot be promoted, because {cause}", shard.0);
             }
         }
     }
@@ -122,12 +69,4 @@ fn check(fleet: &Fleet, nodes: &[Seen], args: &Promote) -> Result<(), FleetError
         "Anything acknowledged after that is lost: messages, and also erasures, bans and revocations. If the other region still runs \
          out of reach, it acknowledges writes until it meets this one, and those are lost too: keep clients away from it."
     );
-    if unusable > 0 && !args.partial {
-        return Err(not_ready(format!(
-            "{unusable} of the shards cannot be promoted: start the nodes of {name}, or give --partial"
-        )));
-    }
-    args.accept_loss.then_some(()).ok_or_else(|| {
-        FleetError::Refused(ErrorCode::NotConfirmed, "nothing was changed: give --accept-loss".into())
-    })
 }

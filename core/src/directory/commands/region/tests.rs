@@ -1,0 +1,43 @@
+use super::*;
+use crate::directory::testing::{cluster, node};
+use crate::directory::{Change, RegionChange};
+use crate::types::{ClusterId, ShardId};
+
+const LONG: Duration = Duration::from_secs(600);
+
+fn with_standby() -> Directory {
+    let (mut directory, _) = cluster(&["", "", ""], 1);
+    let nodes = (3..6).map(|id| node(id, "")).collect();
+    let change = RegionChange::Add { active: "main".into(), name: "west".into(), nodes };
+    directory.apply(&Change::Extend).unwrap();
+    directory.apply(&Change::Region { change }).unwrap();
+    directory
+}
+
+fn promoted() -> Directory {
+    let mut directory = with_standby();
+    let change = RegionChange::Promote { name: "west".into(), id: ClusterId(7) };
+    directory.apply(&Change::Region { change }).unwrap();
+    directory
+}
+
+#[test]
+fn a_switch_is_repeated_only_while_its_mirrors_may_catch_up() {
+    let lagging = format!("{}", not_ready("mirrors lag".into()));
+    let retry = SwitchRetry::new(&with_standby(), LONG);
+
+    assert_eq!(retry.pause_after(&lagging, Duration::ZERO), Some(ASK_EVERY));
+    assert_eq!(retry.pause_after(&lagging, CATCH_UP_WITHIN), None);
+    assert_eq!(retry.pause_after("another refusal", Duration::ZERO), None);
+    assert_eq!(SwitchRetry::new(&with_standby(), ASK_EVERY).pause_after(&lagging, ASK_EVERY), None);
+    assert_eq!(SwitchRetry::new(&promoted(), LONG).pause_after(&lagging, Duration::ZERO), None);
+}
+
+#[test]
+fn a_rejoin_reads_a_shard_from_the_cut_but_none_that_was_left_behind() {
+    let directory = promoted();
+    let added = ShardId(9);
+
+    assert_eq!(rejoin::shards_to_read(&directory, &[DIRECTORY, ShardId(1), added, added]), [added]);
+    assert_eq!(rejoin::require_old_files(&directory, added, 0, false), Ok(()));
+}
