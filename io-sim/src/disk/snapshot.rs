@@ -27,6 +27,18 @@ impl Image {
         }
         read
     }
+
+    /// Returns false if a sector is unreadable.
+    pub(crate) fn read(&self, offset: u64, into: &mut [u8]) -> bool {
+        for (at, bytes) in (offset as usize / SECTOR..).zip(into.chunks_mut(SECTOR)) {
+            match self.sectors.get(at) {
+                _ if self.unreadable.contains(&at) => return false,
+                Some(Some(sector)) => sector.read(bytes),
+                _ => bytes.fill(0),
+            }
+        }
+        true
+    }
 }
 
 impl Disk {
@@ -36,6 +48,12 @@ impl Disk {
         let sectors = self.cells.touched().map(|cell| cell.durable.clone()).collect();
         let (damaged, lost, unreadable) = (self.damaged.clone(), self.lost.clone(), self.unreadable.clone());
         Image { sectors, damaged, lost, unreadable }
+    }
+
+    /// Takes a snapshot of what reads return, whether it is flushed or not.
+    pub(crate) fn cached_image(&self) -> Image {
+        let sectors = self.cells.touched().map(|cell| cell.shown().cloned()).collect();
+        Image { sectors, ..self.image() }
     }
 
     /// Restores a snapshot. The disk's process must be down.

@@ -1,4 +1,4 @@
-//! What `tigerctl recover` and `tenant split` conclude, each with the facts that the run knows without them.
+//! What `tigerctl recover`, `region` and `tenant split` conclude, each with the facts that the run knows without them.
 
 use tigerchat_core::types::{ReplicaId, ShardId, TenantId};
 
@@ -60,5 +60,19 @@ pub enum Conclusion {
         tenant: TenantId,
         after: ShardId,
         has_moved: bool,
+    },
+    /// A command of `region` reports that it is complete.
+    RegionReady {
+        shard: ShardId,
+        members: usize,
+        /// The members that are in the active region, and vote unless their node is down.
+        arrived: usize,
+        /// The running mirrors that have a log. `None` if it should have no mirrors.
+        seeded: Option<usize>,
+    },
+    /// The operator has given a command that must be refused.
+    Mistaken {
+        command: &'static str,
+        refusal: Option<String>,
     },
 }

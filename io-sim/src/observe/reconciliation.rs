@@ -15,7 +15,7 @@ pub struct Restriction {
     pub kind: RestrictionKind,
     pub shard: ShardId,
     pub op: u64,
-    /// The last op of the shard's old file, if the operator has read one.
+    /// The last op of the shard's longest old file, if the operator could read one.
     pub old_head: Option<u64>,
     /// Whether it is in force in the promoted region. `None` if its room or message cannot be found.
     pub holds: Option<bool>,
@@ -39,11 +39,20 @@ pub struct NewerMessage {
     pub is_erased: Option<bool>,
 }
 
+/// A key that a lost version of the directory has replaced. A node within the operator's reach had that version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplacedKey {
+    pub owner: String,
+    /// Whether the current directory still has it.
+    pub is_listed: bool,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reconciliation {
     pub tenant: TenantId,
     pub restrictions: Vec<Restriction>,
     pub newer: Vec<NewerMessage>,
+    pub key: Option<ReplacedKey>,
     /// The files that the operator has read, and the result of each step.
     pub notes: Vec<String>,
 }

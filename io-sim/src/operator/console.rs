@@ -31,7 +31,7 @@ pub(crate) struct Console<'a, 'w> {
     pub(crate) notes: Vec<String>,
     /// When it gives up. A command may still commit afterwards, so the console takes no further one.
     pub(crate) deadline: Option<Instant>,
-    nodes: Vec<Place>,
+    pub(crate) nodes: Vec<Place>,
     sessions: BTreeMap<ShardId, OperatorSession>,
 }
 

@@ -46,14 +46,19 @@ impl World<'_> {
     /// Makes a request once. It succeeds if the directory is already as the request asks.
     pub(crate) fn submit(&mut self, request: &Request) -> Result<(), String> {
         let host = self.newest_coordinator().ok_or("no node coordinates")?;
-        let answer = self.agent_mut(host).expect("it coordinates").request(request);
-        if answer.map_err(|refusal| format!("{request:?}: {refusal}"))?.is_none() {
-            return Ok(());
+        let is_done = self.request_at(host, request).map_err(|refusal| format!("{request:?}: {refusal}"))?;
+        if is_done { Ok(()) } else { Err(format!("{request:?} is proposed")) }
+    }
+
+    /// Makes a request of a coordinator. Returns whether its directory is already as the request asks.
+    pub(crate) fn request_at(&mut self, host: Place, request: &Request) -> Result<bool, Refusal> {
+        if self.agent_mut(host).expect("it coordinates").request(request)?.is_none() {
+            return Ok(true);
         }
 
         self.record(Record::Note(format!("the operator wants {request:?}")));
         self.plan_turn(host, self.now);
-        Err(format!("{request:?} is proposed"))
+        Ok(false)
     }
 
     /// Repeats a request until a coordinator answers whether this attempt has changed the directory, or refuses it

@@ -18,3 +18,4 @@ mod roster;
 pub(crate) mod session;
 mod splits;
 pub mod upgrade;
+pub(crate) mod witnesses;

@@ -1,77 +1,56 @@
-//! The procedure after a fork: the operator reads the files of the old history, and carries out the planner's steps.
+//! The procedure after a fork: the operator runs the steps of `tigerctl reconcile` until none is left.
 //!
-//! Invariant: the operator learns of lost changes only from those files.
+//! Invariant: the operator learns of lost changes only from the nodes' witnesses.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tigerchat_core::chat::lost::{ChangeSink, LostChange};
-use tigerchat_core::fork::reconcile::{Order, Planner, Verdict, Witness, read_lost};
-use tigerchat_core::offline::Stopped;
-use tigerchat_core::shard::lineage::{ForkPoint, Survivor};
+use tigerchat_core::directory::{DirectoryLog, Request};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::fork::reconcile::{
+    Conclusion, Evidence, Order, Planner, Step, Unreadable, Verdict, execution,
+};
 use tigerchat_core::types::ShardId;
-use tigerchat_core::wire::chat::MessageEvent;
 
 use super::console::Console;
+use super::witnesses::{Gathered, RegionFiles};
 use crate::observe::record::Record;
 use crate::observe::tally::Tally;
 use crate::workload::restrictions::Moderation;
 use crate::world::World;
 use crate::world::network::Place;
+use crate::world::random::Ppm;
 
 const PAUSE: Duration = Duration::from_millis(200);
 /// After this time, the operator skips the steps that wait for a global room's peer.
 const PEERS_WITHIN: Duration = Duration::from_secs(8);
 /// Longer than an edge takes to notice that another has given up a comparison.
 const COMPARED_WITHIN: Duration = Duration::from_secs(15);
+/// The chance that the operator reads the first plan before approving it, and that an order of that plan gets no session.
+const READS_THE_PLAN: Ppm = 300_000;
+const ORDER_FAILS: Ppm = 100_000;
 
 /// Whether a step waits for a choice of the operator, which then gives `--skip`.
-fn needs_decision(verdict: &Verdict) -> bool {
-    matches!(verdict, Verdict::Waits(advice) if advice.ends_with("appoint one") || advice.ends_with("Then skip this"))
+fn needs_decision(step: &Step) -> bool {
+    let Verdict::Waits(advice) = &step.verdict else { return false };
+    let is_damaged_file = step.what.starts_with("read ");
+    is_damaged_file || advice.ends_with("appoint one") || advice.ends_with("Then skip this")
 }
 
-struct Changes(Vec<LostChange>);
-
-impl ChangeSink for Changes {
-    fn entry(&mut self, _: &MessageEvent<'_>) {}
-
-    fn change(&mut self, change: LostChange) {
-        self.0.push(change);
-    }
-}
-
-/// What a file from before a fork shows.
-pub(crate) struct OldFile {
-    survivor: Survivor,
-    witness: Witness,
+/// How the operator runs the command.
+#[derive(Clone, Copy, PartialEq)]
+enum Attempt {
+    /// As the end of `recover` or `region promote`, which have no `--skip`.
+    AfterFork,
+    First,
+    Repeated,
+    /// With `--skip waiting`.
+    WithoutPeers,
 }
 
 impl World<'_> {
-    /// `None` if the file's shard has not forked, or if the file cannot be read.
-    pub(crate) fn read_old_file(&mut self, place: Place) -> Option<OldFile> {
-        let shard = self.shard_at(place);
-        let survivor = self.assess_file(place)?;
-        let fork = ForkPoint::missed_by(&survivor, &self.cluster.seen.directory.fork_points(shard))?;
-
-        let sealing = self.current_keys(place);
-        let disk = self.processes[place].disk.as_ref()?;
-        let mut read = |offset, into: &mut [u8]| disk.read_now(offset, into).is_ok();
-        let stopped = Stopped::read_sealed(sealing.clone(), &mut read).ok()?;
-        let mut changes = Changes(Vec::new());
-        let result = read_lost(&stopped, fork, sealing.as_deref(), &mut read, &mut changes).map(drop);
-
-        let file = self.key_at(place);
-        self.record(Record::Note(format!(
-            "{file:?} is read from {fork:?} to op {}: {result:?}",
-            survivor.head
-        )));
-        result.ok()?;
-        Some(OldFile { survivor, witness: Witness { shard, fork, changes: changes.0 } })
-    }
-
     /// The operator could read a shard's old history from `fork_op` up to the op `head`.
-    fn note_witness(&mut self, shard: ShardId, fork_op: u64, head: u64) {
+    pub(super) fn note_witness(&mut self, shard: ShardId, fork_op: u64, head: u64) {
         self.report_witness(shard, fork_op, head);
         self.record(Record::Note(format!(
             "console: shard {} has a witness of ops {fork_op} to {head}",
@@ -98,7 +77,7 @@ impl World<'_> {
         let nodes = self.active_nodes();
         let mut console = Console::new(self, &nodes);
         let moderation = moderation.and_then(|it| it.resume(&mut console));
-        let old_heads = console.reconcile(old);
+        let Some(old_heads) = console.reconcile(old) else { return };
         console.await_comparison();
         if let Some(moderation) = moderation {
             moderation.record(&mut console, &old_heads);
@@ -107,109 +86,134 @@ impl World<'_> {
 }
 
 impl Console<'_, '_> {
-    /// The single plan with which `recover` and `region promote` end. The old files are out of reach then.
+    /// The single plan with which `recover` and `region promote` end. The lost nodes are out of reach then.
     pub(crate) fn reconcile_once(&mut self) {
-        self.carry_out_plan(&[], false);
+        let region = RegionFiles::default();
+        let evidence = self.world.gather_evidence(&region).evidence;
+        if let Err(obstacle) = self.attempt(&evidence, &region, Attempt::AfterFork) {
+            self.note(format!("left for `reconcile`: {obstacle}"));
+        }
     }
 
-    /// Repeats what the files on the `old` nodes and the abandoned files show to be lost, and settles those files.
-    /// Returns the last op that was read of each shard.
-    pub(crate) fn reconcile(&mut self, old: &[Place]) -> BTreeMap<ShardId, u64> {
-        let mut files = std::mem::take(&mut self.world.cluster.abandoned_files);
-        let mut settled = Vec::new();
-        let directory = self.world.cluster.seen.directory.clone();
-        for place in Vec::from_iter(old.iter().flat_map(|node| self.world.files_on(*node))) {
-            let shard = self.world.shard_at(place);
-            if directory.data_shards().any(|it| it.id == shard)
-                && directory.promoted_at(shard).is_some()
-                && let Some(file) = self.world.read_old_file(place)
-            {
-                files.push(file);
-                settled.push(place);
-            }
-        }
+    /// Repeats the command until it has settled the witnesses, with the files on the `old` nodes. Returns the last op that
+    /// it could read of each shard, or `None` if the run has stopped.
+    fn reconcile(&mut self, old: &[Place]) -> Option<BTreeMap<ShardId, u64>> {
+        let region = if old.is_empty() {
+            self.world.retry_step(|world| world.check_witnesses(&[]))?;
+            RegionFiles::default()
+        } else {
+            self.world.list_region_files(old)?
+        };
+        // Witnesses do not change, so each attempt would read the same.
+        let Gathered { evidence, heads } = self.world.gather_evidence(&region);
 
-        // Of the files that have missed the same fork, the best has all that the others have.
-        files.sort_by_key(|it| (it.witness.shard, Reverse(it.survivor.rank(&[]))));
-        let mut witnesses: Vec<Witness> = Vec::new();
-        let mut heads = BTreeMap::new();
-        for OldFile { survivor, witness } in files {
-            if !witnesses.iter().any(|it| it.shard == witness.shard && it.fork == witness.fork) {
-                self.world.note_witness(witness.shard, witness.fork.op, survivor.head);
-                heads.entry(witness.shard).or_insert(survivor.head);
-                witnesses.push(witness);
-            }
-        }
-
-        self.repeat_until_done(&witnesses);
-        self.world.cluster.settled_files.extend(settled);
-        heads
-    }
-
-    /// Repeats the command until it leaves no step undone.
-    fn repeat_until_done(&mut self, witnesses: &[Witness]) {
         let timer = self.world.begin_step();
         let skips_at = self.world.now.after(PEERS_WITHIN);
-        loop {
-            let waiting = self.carry_out_plan(witnesses, self.world.now >= skips_at);
-            if waiting.is_empty() || !self.world.prolong_step(&timer, PAUSE, &waiting.join("; ")) {
-                return;
-            }
+        let mut attempt = Attempt::First;
+        while let Err(obstacle) = self.attempt(&evidence, &region, attempt) {
+            self.world.prolong_step(&timer, PAUSE, &obstacle).then_some(())?;
+            attempt = if self.world.now < skips_at { Attempt::Repeated } else { Attempt::WithoutPeers };
         }
+        Some(heads)
     }
 
-    /// Makes a plan and gives its orders. Returns the steps that are not done. `skips_peers` is `--skip waiting`.
-    fn carry_out_plan(&mut self, witnesses: &[Witness], skips_peers: bool) -> Vec<String> {
-        let directory = self.world.cluster.seen.directory.clone();
-        let now = self.world.operator_time().as_nanos() as u64;
-        let mut steps = Planner::new(self, &directory, now).plan(witnesses);
-        steps.retain(|it| it.verdict != Verdict::Report && !(skips_peers && it.verdict.awaits_peer()));
-        for step in steps.extract_if(.., |it| needs_decision(&it.verdict)) {
-            self.note(format!("{}: skipped after {:?}", step.what, step.verdict));
-            self.world.tally(Tally::Excused("skipped-step"));
+    /// Makes a plan, carries it out, and settles the witnesses. The error names the steps that are not done.
+    fn attempt(&mut self, evidence: &Evidence, region: &RegionFiles, attempt: Attempt) -> Result<(), String> {
+        let mut plan = self.plan(evidence);
+        if attempt == Attempt::First && plan.iter().any(Step::is_repeat) && self.random.chance(READS_THE_PLAN)
+        {
+            self.world.record_mistake("a mistyped --skip", execution::skip(&mut plan, &["typo".into()]));
+            self.world.run_for(PAUSE);
+            let approved = std::mem::replace(&mut plan, self.plan(evidence));
+            execution::hold_unapproved(&mut plan, &approved);
         }
 
+        let skipped = self.choose_skips(&plan, attempt);
+        execution::skip(&mut plan, &skipped).expect("the plan lists these steps");
+        execution::carry_out(
+            &mut plan,
+            |_, orders| execution::give_all(orders, |_, order| self.give(order, attempt)),
+            |_| {},
+        );
+
+        let waiting = self.note_results(&plan);
+        match evidence.conclude(&plan, !region.stored.is_empty(), &skipped) {
+            Ok(Conclusion::Settle(names)) => self.world.settle_witnesses(names, region),
+            // All nodes are upgraded, so a shard that holds a step back will not do so for long.
+            Ok(Conclusion::Postpone(_)) | Err(_) => return Err(waiting.join("; ")),
+        }
+        Ok(())
+    }
+
+    fn plan(&mut self, evidence: &Evidence) -> Vec<Step> {
+        let log = DirectoryLog::decode(&self.world.cluster.seen.log).expect("an agent has stored it");
+        let now = self.world.operator_time().as_nanos() as u64;
+        evidence.plan(&log, self, None, now)
+    }
+
+    /// The values of `--skip`, after a look at the plan.
+    fn choose_skips(&mut self, plan: &[Step], attempt: Attempt) -> Vec<String> {
+        let mut ids = Vec::new();
+        for step in plan.iter().filter(|it| attempt != Attempt::AfterFork && needs_decision(it)) {
+            self.note(format!("{}: skipped after {:?}", step.what, step.verdict));
+            self.world.tally(Tally::Excused("skipped-step"));
+            ids.push(step.id());
+        }
+
+        if attempt == Attempt::WithoutPeers {
+            ids.push(execution::WAITING.into());
+        }
+        ids
+    }
+
+    /// Returns the results of the steps that wait.
+    fn note_results(&mut self, plan: &[Step]) -> Vec<String> {
         let mut waiting = Vec::new();
-        let mut failed_room = None;
-        let mut delays_erasures = steps.iter().any(|it| it.verdict.delays_erasures());
-        for mut step in steps {
-            if let Verdict::Repeat { orders, .. } = &step.verdict {
-                let room = orders.first().and_then(Order::room);
-                let must_wait =
-                    (room.is_some() && room == failed_room) || (delays_erasures && step.erases_a_user());
-                let failure = if must_wait {
-                    Some(Verdict::Waits("it follows another step".into()))
-                } else {
-                    orders.iter().find_map(|order| self.give(order, orders))
-                };
-                let Some(verdict) = failure else {
-                    self.note(format!("{}: repeated", step.what));
-                    continue;
-                };
-
-                delays_erasures |= verdict.delays_erasures();
-                failed_room = room.filter(|_| matches!(verdict, Verdict::Waits(_)));
-                step.verdict = verdict;
-            }
-
-            let result = format!("{}: {:?}", step.what, step.verdict);
+        for step in plan {
+            let result = match &step.verdict {
+                Verdict::Report => continue,
+                Verdict::Repeat { .. } => format!("{}: repeated", step.what),
+                verdict => format!("{}: {verdict:?}", step.what),
+            };
             waiting.extend(matches!(step.verdict, Verdict::Waits(_)).then(|| result.clone()));
             self.note(result);
         }
         waiting
     }
 
-    /// Gives one of a step's orders. Returns the verdict that ends the step, or `None` if it continues.
-    fn give(&mut self, order: &Order, all: &[Order]) -> Option<Verdict> {
-        let Order::Command { shard, command } = order else { panic!("a plan for the shards has {order:?}") };
-        self.world.note_repeat(*shard, command);
-        match self.execute(*shard, command) {
-            Some(outcome) => {
-                self.world.end_model_repeat(*shard, command, &outcome);
-                Verdict::after_refusal(outcome.error?, all)
-            }
-            None => Some(Verdict::Waits("the shard does not answer".into())),
+    /// Returns a shard's refusal of the order, if there is one.
+    fn give(&mut self, order: &Order, attempt: Attempt) -> Result<Option<ErrorCode>, Unreadable> {
+        if attempt == Attempt::First && self.random.chance(ORDER_FAILS) {
+            return Err(Unreadable("the command gets no session".into()));
         }
+
+        match order {
+            Order::Directory(request) => self.change_directory(request).map(|()| None),
+            // It may have no quorum until the lost nodes return.
+            Order::Command { shard, .. }
+                if attempt == Attempt::AfterFork && self.primary(*shard).is_none() =>
+            {
+                Err(Unreadable(format!("shard {} has no primary", shard.0)))
+            }
+            Order::Command { shard, command } => {
+                self.world.note_repeat(*shard, command);
+                let outcome = self
+                    .execute(*shard, command)
+                    .ok_or_else(|| Unreadable("the shard does not answer".into()))?;
+                self.world.end_model_repeat(*shard, command, &outcome);
+                Ok(outcome.error)
+            }
+        }
+    }
+
+    /// Repeats a request until the directory has it, or refuses it permanently.
+    fn change_directory(&mut self, request: &Request) -> Result<(), Unreadable> {
+        if let Some(Err(refusal)) = self.world.change_directory(request, |_| Ok(true)) {
+            return Err(Unreadable(refusal.to_string()));
+        }
+
+        // The next plan reads the directory that a node has stored.
+        self.world.request_until_done(request).ok_or_else(|| Unreadable("the run has stopped".into()))
     }
 
     /// Waits until the edges have compared each tenant's shards, which also completes repeated deletions.

@@ -10,6 +10,7 @@ pub mod erasures;
 pub(crate) mod greed;
 pub(crate) mod inspection;
 pub(crate) mod keys;
+mod lost_keys;
 #[doc(hidden)]
 pub mod notices;
 pub(crate) mod presence;

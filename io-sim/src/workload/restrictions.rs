@@ -14,6 +14,7 @@ use tigerchat_core::wire::rooms::{
     Action, Asker, Change, Context, MemberItem, Role, RoomCommand, RoomQuery, Subject,
 };
 
+use super::lost_keys::KeyReplacement;
 use super::residents::{self, BACKEND};
 use crate::observe::observer::read_room;
 use crate::observe::reconciliation::{NewerMessage, Reconciliation, Restriction, RestrictionKind};
@@ -132,6 +133,7 @@ pub(crate) struct Moderation {
     spam: Message,
     /// The author of this message is deleted, with their entries.
     farewell: Message,
+    key: KeyReplacement,
     acknowledged: Vec<Acknowledged>,
     newer: Vec<Message>,
 }
@@ -151,13 +153,15 @@ impl Moderation {
         let now_ms = console.world.now.0 / 1_000_000;
         let spam = room.publish(console, &format!("eve{now_ms}"))?;
         let farewell = room.publish(console, &format!("zed{now_ms}"))?;
+        let key = KeyReplacement::begin(console)?;
         console.world.run_for(COPIED_WITHIN);
-        Some(Self { room, spam, farewell, acknowledged: Vec::new(), newer: Vec::new() })
+        Some(Self { room, spam, farewell, key, acknowledged: Vec::new(), newer: Vec::new() })
     }
 
     /// Commits the restrictions on nodes that are cut off, up to the first that fails.
     pub(crate) fn restrict(&mut self, console: &mut Console<'_, '_>) {
         console.deadline = Some(console.world.now.after(RESTRICTED_WITHIN));
+        self.key.replace(console);
         for restrict in [Self::ban, Self::erase, Self::delete_user] {
             let Some(acknowledged) = restrict(self, console) else { return };
             self.acknowledged.push(acknowledged);
@@ -223,7 +227,7 @@ impl Moderation {
         Some(self)
     }
 
-    /// Records what holds after the operator's procedure, which has read the old files up to `old_heads`.
+    /// Records what holds after the operator's procedure, which could read the old files up to `old_heads`.
     pub(crate) fn record(&self, console: &mut Console<'_, '_>, old_heads: &BTreeMap<ShardId, u64>) {
         if self.room.await_primary(console).is_some() {
             let found = self.inspect(console, old_heads);
@@ -255,6 +259,7 @@ impl Moderation {
             is_erased: self.room.is_erased(console, message),
         };
         let newer = self.newer.iter().map(describe).collect();
-        Reconciliation { tenant: self.room.tenant, restrictions, newer, notes: console.notes.clone() }
+        let key = self.key.inspect(console.world);
+        Reconciliation { tenant: self.room.tenant, restrictions, newer, key, notes: console.notes.clone() }
     }
 }

@@ -159,6 +159,7 @@ impl World<'_> {
             }
             Output::Store(log) => {
                 self.observe_log(host, &log);
+                self.keep_lost_directory(host, &log);
                 let position = self.agent(host).expect("it runs").directory().position();
                 let machine = &mut self.cluster.machines[host];
                 (machine.cached, machine.reached) = (log, position.max(machine.reached));
@@ -187,12 +188,10 @@ impl World<'_> {
         }
     }
 
-    /// The file is read for the operator at once, because its place may get a new one.
     pub(crate) fn set_aside(&mut self, place: Place) {
         self.record(Record::Note(format!("the file of {:?} is set aside", self.key_at(place))));
         if !self.cluster.settled_files.remove(&place) {
-            let file = self.read_old_file(place);
-            self.cluster.abandoned_files.extend(file);
+            self.keep_abandoned_file(place);
         }
         self.lost.lose(place);
     }

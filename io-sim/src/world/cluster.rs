@@ -16,7 +16,7 @@ use crate::observe::directory::Seen;
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::record::{Phase, Record};
 use crate::operator::placement::{Operator, Task};
-use crate::operator::reconcile::OldFile;
+use crate::operator::witnesses::Witnesses;
 use crate::run::operations::Operations;
 use crate::workload::residents::Residents;
 use crate::world::World;
@@ -36,8 +36,7 @@ pub(crate) struct Cluster {
     pub(crate) seen: Seen,
     /// The old files whose lost changes a rejoin has repeated, until they become mirrors or are set aside.
     pub(crate) settled_files: BTreeSet<Place>,
-    /// What the files that were set aside show, until the operator repeats their lost changes.
-    pub(crate) abandoned_files: Vec<OldFile>,
+    pub(crate) witnesses: Witnesses,
 }
 
 #[derive(Default)]
@@ -83,7 +82,7 @@ impl Cluster {
             operator,
             seen,
             settled_files: BTreeSet::new(),
-            abandoned_files: Vec::new(),
+            witnesses: Witnesses::default(),
             operations: Operations::default(),
         }
     }

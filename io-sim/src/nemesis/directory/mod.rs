@@ -6,7 +6,9 @@
 mod files;
 mod promotion;
 mod recovery;
+mod region_mistakes;
 mod regions;
+mod rejoin;
 mod remount;
 mod stages;
 pub(crate) mod wrong_map;

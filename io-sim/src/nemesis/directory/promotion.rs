@@ -1,9 +1,12 @@
-//! The loss of the active region, the promotion of the standby, and the rejoin.
+//! The loss of the active region, and the promotion of the standby.
 
 use std::time::Duration;
 
-use tigerchat_core::directory::{Directory, NodeId, Recovery, RegionRequest};
-use tigerchat_core::shard::lineage::Survivor;
+use tigerchat_core::directory::commands::Survey;
+use tigerchat_core::directory::commands::region::{
+    Promotion, PromotionStage, plan_directory_fork, require_standby,
+};
+use tigerchat_core::directory::{Directory, RegionRequest};
 use tigerchat_core::shard::map::DIRECTORY;
 
 use super::regions::Region;
@@ -24,6 +27,8 @@ const APART_MAX: Duration = Duration::from_millis(1_500);
 const STOPS: Ppm = 600_000;
 /// The chance that the promoted region is lost too, in a run that allows it.
 const RECLAIMED: Ppm = 300_000;
+/// The chance that the operator gives `--partial` once a majority of the standby's nodes answers.
+const PARTIAL: Ppm = 250_000;
 /// The time that an operator takes to repeat a command whose node has failed.
 const REPEATED_AFTER: Duration = Duration::from_secs(2);
 
@@ -32,12 +37,30 @@ fn is_hosted_by(directory: &Directory, nodes: &[Place]) -> bool {
     nodes.contains(&directory.shards[&DIRECTORY].replicas[0].node.0.into())
 }
 
+/// The checks of `tigerctl region promote`. It changes something only if they pass.
+pub(super) fn check_promotion(
+    promotion: Promotion<'_>,
+    directory: &Directory,
+    survey: &Survey,
+) -> Result<(), String> {
+    let stage =
+        require_standby(directory, Some(promotion.region)).and_then(|()| promotion.stage(directory, survey));
+    match stage.map_err(|refusal| refusal.to_string())? {
+        PromotionStage::New(outlooks) => {
+            promotion.approve(&outlooks).map_err(|refusal| format!("{refusal}: {outlooks:?}"))
+        }
+        PromotionStage::Recorded => Ok(()),
+        PromotionStage::Needless => Err("it is the active region already".into()),
+    }
+}
+
 impl World<'_> {
     pub(crate) fn run_promotion(&mut self, random: &mut Random) -> Option<()> {
         self.await_redundancy().then_some(())?;
         let nodes = self.active_nodes();
         let moderation = Moderation::begin(&mut Console::new(self, &nodes));
         self.await_regions()?;
+        self.try_early_promotions(self.active_region().other(), random);
 
         let mix = self.cluster.setup.mix.clone();
         let mut split = None;
@@ -92,6 +115,7 @@ impl World<'_> {
         }
 
         self.promote_region(new, random)?;
+        self.try_commands_while_apart(old);
         let nodes = self.nodes_in(new);
         Console::new(self, &nodes).reconcile_once();
         self.reunite(&self.machines_in(old), &self.machines_in(new));
@@ -102,9 +126,12 @@ impl World<'_> {
             self.reclaim(old, random)?;
         }
 
-        let lost = self.active_region().other();
-        self.repeat_lost_changes(&self.nodes_in(lost), moderation);
-        self.command_region(lost, RegionRequest::Rejoin)?;
+        if self.stopped {
+            return None;
+        }
+
+        self.try_commands_on_return(self.active_region().other(), random);
+        self.rejoin_region(moderation, random)?;
         self.await_redundancy().then_some(())?;
         if self.is_running(Operation::Recovery) {
             self.end_operation(Operation::Recovery, None);
@@ -122,10 +149,12 @@ impl World<'_> {
     /// Takes the steps of `tigerctl region promote`.
     fn promote_region(&mut self, region: Region, random: &mut Random) -> Option<()> {
         let request = region.request(RegionRequest::Promote(new_fork_id(random)));
-        let mut next_order = self.now;
+        let is_hasty = random.chance(PARTIAL);
+        let mut next_command = self.now;
         self.retry_step(|world| {
-            if world.now >= next_order && world.recover_directory_in(region, random).is_some() {
-                next_order = world.now.after(REPEATED_AFTER);
+            if world.now >= next_command {
+                world.begin_promotion(region, is_hasty, random)?;
+                next_command = world.now.after(REPEATED_AFTER);
             }
 
             // An order to a node that has failed since may yet replace the directory that has the promotion.
@@ -134,25 +163,25 @@ impl World<'_> {
         })
     }
 
-    /// Orders a new group for the directory. `None` if it is in this region already, or if too few nodes answer.
-    fn recover_directory_in(&mut self, region: Region, random: &mut Random) -> Option<()> {
+    /// Makes the command's checks, and orders a new group for the directory unless the region has it.
+    fn begin_promotion(&mut self, region: Region, is_hasty: bool, random: &mut Random) -> Result<(), String> {
         let nodes = self.nodes_in(region);
         let agents = nodes.iter().filter_map(|it| self.agent(*it));
-        let newest = agents.max_by_key(|it| it.directory().position())?;
-        let observed = self.survey(&nodes);
-        if is_hosted_by(newest.directory(), &nodes) || 2 * observed.nodes.len() <= nodes.len() {
-            return None;
-        }
+        let log = agents.max_by_key(|it| it.directory().position()).ok_or("no node answers")?.log().clone();
+        let directory = log.directory().clone();
+        let survey = self.ask_listed_nodes(&directory, &nodes);
+        let observed = survey.observed(&directory);
 
-        let log = newest.log().clone();
-        let host = nodes.iter().find(|it| self.agent(**it).is_some())?;
-        let source = (NodeId(*host as u16), &Survivor::default());
-        let fork = (DIRECTORY, new_fork_id(random));
-        let now_s = self.operator_time().as_secs();
-        let mut recovery = Recovery::plan(log.directory(), &observed, fork, source, now_s).ok()?;
-        recovery.plan.source = None;
-        self.order_directory(&recovery, log);
-        Some(())
+        let is_partial = is_hasty && 2 * observed.nodes.len() > nodes.len();
+        let promotion = Promotion { region: region.name(), is_partial, accepts_loss: true };
+        check_promotion(promotion, &directory, &survey)?;
+
+        if let Some(host) = promotion.directory_host(&directory, &survey).map_err(|it| it.to_string())? {
+            let now_s = self.operator_time().as_secs();
+            let recovery = plan_directory_fork(&directory, &observed, host, new_fork_id(random), now_s);
+            self.order_directory(&recovery.map_err(|it| it.to_string())?, log);
+        }
+        Ok(())
     }
 
     /// A reclaim brings back what the promotion has lost, which only the residents' checkers follow.

@@ -5,11 +5,16 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use tigerchat_core::directory::{RegionRequest, Request, ShardCopy};
+use tigerchat_core::directory::commands::region::{SwitchRetry, obstacle};
+use tigerchat_core::directory::commands::{NodeAnswer, Survey};
+use tigerchat_core::directory::{
+    Directory, NodeState, Placed, RegionRequest, Request, ShardCopy, ShardEntry,
+};
 use tigerchat_core::shard::map::DIRECTORY;
 
 use super::stages::links_across;
 use crate::faults::mix::Operation;
+use crate::observe::conclusions::Conclusion;
 use crate::observe::mirrors::MirrorEvent;
 use crate::observe::record::{Fault, Record};
 use crate::run::operations::LOOK;
@@ -72,6 +77,22 @@ impl World<'_> {
         self.nodes_in(self.active_region())
     }
 
+    /// Asks all nodes of a directory, of which the operator reaches only some.
+    pub(super) fn ask_listed_nodes(&self, directory: &Directory, reached: &[Place]) -> Survey {
+        let listed = directory.nodes.values().filter(|it| it.state != NodeState::Removed);
+        let hosts = Vec::from_iter(listed.map(|it| Place::from(it.id.0)));
+
+        let mut survey = self.ask_nodes(&hosts);
+        for (_, answer) in hosts.iter().zip(&mut survey.nodes).filter(|(host, _)| !reached.contains(host)) {
+            *answer = NodeAnswer {
+                name: answer.name.clone(),
+                replica_id: answer.replica_id,
+                ..NodeAnswer::default()
+            };
+        }
+        survey
+    }
+
     /// Adds the standby region, if the run has one that is not added yet.
     pub(crate) fn add_standby(&mut self) {
         let nodes = Vec::from_iter(self.cluster.setup.standby());
@@ -86,7 +107,10 @@ impl World<'_> {
         nodes.iter().for_each(|node| self.install(*node));
 
         let nodes = nodes.iter().map(|node| self.cluster.setup.entry(*node)).collect();
-        self.command_region(Region::West, RegionRequest::Add { active: Region::Main.name().into(), nodes });
+        let addition = RegionRequest::Add { active: Region::Main.name().into(), nodes };
+        self.request_until_done(&Region::West.request(addition));
+        self.await_regions();
+
         self.edge_places = self.cluster.setup.edges();
         self.reconnect_clients();
     }
@@ -98,22 +122,38 @@ impl World<'_> {
             0 => self.fall_behind(random),
             1 => self.add_shard()?,
             2 | 3 => {
-                self.request_until_done(&old.other().request(RegionRequest::Switch))?;
+                self.begin_switch(old.other())?;
                 self.watch_mirrors(random.duration(&(Duration::ZERO..=TAKEN_BACK_WITHIN)));
-                self.command_region(old, RegionRequest::Switch)?;
+                self.begin_switch(old)?;
+                self.await_regions()?;
             }
             _ => {}
         }
 
-        self.command_region(old.other(), RegionRequest::Switch)?;
+        self.begin_switch(old.other())?;
+        self.await_regions()?;
         self.end_operation(Operation::Switch, None);
         Some(())
     }
 
-    /// Repeats a request until the directory has it, and waits as its command does.
-    pub(super) fn command_region(&mut self, region: Region, request: RegionRequest) -> Option<()> {
-        self.request_until_done(&region.request(request))?;
-        self.await_regions()
+    /// Asks for a switch until the directory has it. The operator repeats a command that has given up.
+    fn begin_switch(&mut self, region: Region) -> Option<()> {
+        let request = region.request(RegionRequest::Switch);
+        let retry = SwitchRetry::new(&self.cluster.seen.directory, Duration::MAX);
+        let start = self.now;
+        let timer = self.begin_step();
+
+        while let Err(refusal) = self.change_directory(&request, |_| Ok(true))? {
+            let refusal = refusal.to_string();
+            let pause = retry.pause_after(&refusal, self.now.since(start)).unwrap_or(LOOK);
+            let next_request = self.now.after(pause);
+            while self.now < next_request {
+                self.prolong_step(&timer, LOOK, &refusal).then_some(())?;
+            }
+        }
+
+        // A coordinator that has missed an earlier switch also reports success.
+        self.request_until_done(&request)
     }
 
     /// Waits until each shard has its voters in the active region, and its mirrors in the other.
@@ -124,28 +164,41 @@ impl World<'_> {
         })
     }
 
-    /// A node that is down does not count, as long as a majority is left.
-    pub(super) fn check_regions(&self) -> Result<(), String> {
-        let directory = &self.cluster.seen.directory;
-        let observed = self.survey(&self.nodes_within_reach());
-        let has_lost_region = directory.standby().is_some_and(|it| it.lost.is_some());
+    /// Checks whether a command is complete, and then records the state of each shard.
+    pub(super) fn check_regions(&mut self) -> Result<(), String> {
+        let directory = self.cluster.seen.directory.clone();
+        if let Some(obstacle) = obstacle(&directory, &self.survey(&self.nodes_within_reach()), &|| None) {
+            return Err(obstacle);
+        }
 
-        for shard in directory.shards.values() {
-            let has_voters = observed.leader(shard).is_some_and(|(_, leader)| {
-                shard.staying().all(|it| leader.voters.contains(&it.id) || observed.live(it.node).is_none())
-            });
-            if !has_voters || directory.is_displaced(shard) || directory.is_handing_over(shard.id) {
-                return Err(format!("shard {} lacks voters in the active region", shard.id.0));
-            }
-
-            let copy = ShardCopy::of(directory, &observed, shard);
-            let down = copy.mirrors.iter().filter(|(it, _)| observed.live(it.node).is_none()).count();
-            let is_copied = copy.current + down >= copy.wanted && 2 * copy.current > copy.wanted;
-            if !is_copied && !has_lost_region && shard.id != DIRECTORY {
-                return Err(format!("shard {} has {} current mirrors", shard.id.0, copy.current));
-            }
+        for shard in directory.shards.values().filter(|_| directory.standby().is_some()) {
+            self.record(Record::Concluded(self.inspect_arrival(shard)));
         }
         Ok(())
+    }
+
+    /// Reads a shard's state from its replicas themselves, and not from their nodes' reports.
+    fn inspect_arrival(&self, shard: &ShardEntry) -> Conclusion {
+        let directory = &self.cluster.seen.directory;
+        let replica = |it: &Placed| self.replica(self.file_on(it.node.0.into(), (shard.id, it.id))?);
+        let is_west = self.active_region() == Region::West;
+
+        let has_arrived = |member: &&Placed| {
+            let host = Place::from(member.node.0);
+            let is_in_region = self.cluster.setup.standby().contains(&host) == is_west;
+            let is_silent = self.agent(host).is_none() || self.cluster.machines[host].is_out_of_reach;
+            let votes = shard.replicas.iter().filter_map(replica).any(|it| it.members().is_voter(member.id));
+            is_in_region && (votes || is_silent)
+        };
+
+        let has_mirrors = shard.id != DIRECTORY && directory.standby().is_some_and(|it| it.lost.is_none());
+        let mirrors = directory.mirrors_of(shard.id).iter().filter_map(replica);
+        Conclusion::RegionReady {
+            shard: shard.id,
+            members: shard.staying().count(),
+            arrived: shard.staying().filter(has_arrived).count(),
+            seeded: has_mirrors.then(|| mirrors.filter(|it| it.observe().op > 0).count()),
+        }
     }
 
     /// Records what `region status` would show.

@@ -17,6 +17,7 @@ use crate::faults::cluster::REPLICAS;
 use crate::faults::mix::Operation;
 use crate::observe::record::Record;
 use crate::operator::console::Console;
+use crate::operator::witnesses::Witnesses;
 use crate::run::operations::LOOK;
 use crate::workload::notices::{Fork, Notice};
 use crate::world::World;
@@ -84,6 +85,7 @@ impl World<'_> {
         self.cluster.seen.forget_cluster();
         self.cluster.operator.forget_cluster();
         self.cluster.settled_files.clear();
+        self.cluster.witnesses = Witnesses::default();
     }
 
     /// Writes the data files and the directory of a new cluster, and starts its machines.

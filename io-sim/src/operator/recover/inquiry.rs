@@ -37,7 +37,7 @@ pub(super) struct Observation {
 }
 
 impl World<'_> {
-    fn answering_agent(&self, host: Place) -> Option<&Agent> {
+    pub(crate) fn answering_agent(&self, host: Place) -> Option<&Agent> {
         self.agent(host).filter(|_| self.processes[host].paused_until <= self.now)
     }
 

@@ -1,5 +1,5 @@
-//! The `cluster-commands` checker (I108): `tigerctl recover` gives up no more than it must, and what it and `tenant split`
-//! report is true. It also judges the plans that the operator does not confirm.
+//! The `cluster-commands` checker (I108): `tigerctl recover` gives up no more than it must, and what it, `region` and
+//! `tenant split` report is true. It also judges the plans that the operator does not confirm, and mistaken commands.
 
 use io_sim::observe::conclusions::{Conclusion, Holder, UsableCopy};
 use io_sim::observe::record::Record;
@@ -51,6 +51,13 @@ impl Commands {
                 let counts = own.map(|(_, voters)| voters.iter().filter(|id| **id >= first).count());
                 let most = counts.max().unwrap_or(0);
                 require(most >= nodes_up, || format!("the new group has had only {most} voters"))
+            }
+            Conclusion::RegionReady { members, arrived, seeded, .. } => {
+                require(arrived == members, || "a member does not vote in the active region".into())?;
+                require(seeded.is_none_or(|it| 2 * it > members), || "too few mirrors are seeded".into())
+            }
+            Conclusion::Mistaken { ref refusal, .. } => {
+                require(refusal.is_some(), || "a command that would do harm is accepted".into())
             }
             Conclusion::SplitEnded { tenant, after, has_moved } => check_split(run, tenant, after, has_moved),
         }

@@ -1,5 +1,6 @@
 //! The `cluster-reconcile` checker (I97): after the procedure that precedes a rejoin, each acknowledged restriction that an old
-//! file has is in force, and each message from after the fork is intact.
+//! file has is in force, a key that a lost version of the directory has replaced is not listed,
+//! and each message from after the fork is intact.
 
 use io_sim::observe::reconciliation::Reconciliation;
 use io_sim::observe::record::Record;
@@ -14,6 +15,9 @@ fn judge(found: &Reconciliation) -> Result<(), String> {
         require(restriction.holds == Some(true), || {
             format!("a lost restriction is not in force: {restriction:?}")
         })?;
+    }
+    if let Some(key) = &found.key {
+        require(!key.is_listed, || format!("the replaced key of {} is still listed", key.owner))?;
     }
     for message in &found.newer {
         require(message.is_erased == Some(false), || {
