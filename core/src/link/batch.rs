@@ -10,6 +10,7 @@
 use alloc::vec::Vec;
 
 use super::{Rejection, Signature, Signer, Verifier};
+use crate::checksum;
 use crate::sha256::Sha256;
 use crate::wire::codec::Reader;
 use crate::wire::entry::Digest;
@@ -156,7 +157,7 @@ impl Proof {
 }
 
 fn parent(left: &Digest, right: &Digest) -> Digest {
-    Digest(Sha256::of_parts([&[1], &left.0, &right.0]))
+    Digest(checksum::sha256([&[1], &left.0, &right.0]))
 }
 
 fn signed_message(root: &Digest) -> [u8; DOMAIN.len() + 32] {

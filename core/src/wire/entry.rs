@@ -6,7 +6,7 @@
 
 use core::fmt;
 
-use crate::sha256::Sha256;
+use crate::checksum;
 use crate::wire::rules::Rules;
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -37,7 +37,7 @@ impl Digest {
 
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
-        Self(Sha256::digest(bytes))
+        Self(checksum::sha256([bytes]))
     }
 
     /// The first 16 bytes, for frame fields that cannot hold a full digest.

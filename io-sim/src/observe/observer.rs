@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tigerchat_core::chat::Chat;
+use tigerchat_core::checksum;
 use tigerchat_core::edge::{Edge, loads};
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::store::forest::Forest;
@@ -210,6 +211,8 @@ pub struct DiskBlocks<'a> {
     /// The state that was digested last.
     encoded: Vec<u8>,
     digest: Digest,
+    /// The buffer for the next state, which takes megabytes.
+    spare: Vec<u8>,
 }
 
 impl<'a> DiskBlocks<'a> {
@@ -224,13 +227,18 @@ impl<'a> DiskBlocks<'a> {
             image,
             opened: BTreeMap::new(),
             encoded: Vec::new(),
-            digest: Digest::of(&[]),
+            digest: Digest::ZERO,
+            spare: Vec::new(),
         }
     }
 
-    fn digest_of(&mut self, state: Vec<u8>) -> Digest {
-        if state != self.encoded {
-            (self.digest, self.encoded) = (Digest::of(&state), state);
+    fn digest_of(&mut self, chat: &Chat) -> Digest {
+        self.spare.clear();
+        chat.encode(&mut self.spare);
+
+        if self.spare != self.encoded {
+            std::mem::swap(&mut self.spare, &mut self.encoded);
+            self.digest = Digest(checksum::of([&self.encoded]));
         }
         self.digest
     }
@@ -286,8 +294,6 @@ pub(crate) fn final_of(
     interner: &mut Interner,
 ) -> FinalReplica {
     let chat = replica.machine();
-    let mut encoded = Vec::new();
-    chat.encode(&mut encoded);
     let mut blocks = AllBlocks { forest: chat.forest(), disks };
     let rooms = chat.rooms().map(|room| {
         let mut messages = Vec::new();
@@ -307,7 +313,7 @@ pub(crate) fn final_of(
         replica: id,
         commit: replica.observe().commit,
         rooms: rooms.collect(),
-        state: blocks.disks.digest_of(encoded),
+        state: blocks.disks.digest_of(chat),
     }
 }
 

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
+use tigerchat_core::checksum::fingerprint;
 use tigerchat_core::store::layout::{PAYLOAD, SECTOR};
 use tigerchat_core::store::sealing::{
     BOUND, Envelope, NodeKeyBefore, SALT, Sealing, SectorKey, TAG, WRAPPED,
@@ -202,19 +203,8 @@ impl OneWrite<'_> {
 
     /// Any flipped bit changes the tag, because every step is invertible.
     fn tag(&self, nonce: u32, bound: &[u8; BOUND], sealed: &[u8]) -> [u8; TAG] {
-        let mut half = [self.start(nonce), !self.start(nonce)];
-        let (words, rest) = bound.as_chunks::<8>();
-        let rest = u64::from(u32::from_le_bytes(rest.try_into().expect("60 is 7 times 8 and 4")));
-        let rest = rest | (sealed.len() as u64) << 32;
-        let words = words.iter().chain(sealed.as_chunks::<8>().0).map(|word| u64::from_le_bytes(*word));
-        for word in words.chain([rest]) {
-            half[0] = (half[0] ^ word).wrapping_mul(0x9FB2_1C65_1E98_DF25).rotate_left(29);
-            half[1] = (half[1] ^ word).wrapping_mul(0xD6E8_FEB8_6659_FD93).rotate_left(31);
-        }
-        let mut tag = [0; TAG];
-        tag[..8].copy_from_slice(&half[0].to_le_bytes());
-        tag[8..].copy_from_slice(&half[1].to_le_bytes());
-        tag
+        let half = fingerprint(&[&self.start(nonce).to_le_bytes(), bound, sealed]);
+        zerocopy::transmute!([half.to_le_bytes(); 2])
     }
 }
 

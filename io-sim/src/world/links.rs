@@ -9,11 +9,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tigerchat_core::checksum;
 use tigerchat_core::link::{
     self, Batch, Channel, EdgeNonce, Grant, Hello, NodeKey, Peer, Rejection, Signature, Signer, Verifier,
 };
 use tigerchat_core::pool::{Class, Pool};
-use tigerchat_core::sha256::Sha256;
 use tigerchat_core::shard::map::NODES;
 use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId};
 use tigerchat_core::wire::frame::{Command, FRAME_HEADER, Frame, FrameHeader};
@@ -58,7 +58,7 @@ struct HashKey(NodeKey);
 
 impl Signer for HashKey {
     fn sign(&self, message: &[u8]) -> Signature {
-        let tag = Sha256::of_parts([&self.0, message]);
+        let tag = checksum::of([&self.0, message]);
         std::array::from_fn(|at| tag[at % tag.len()])
     }
 }

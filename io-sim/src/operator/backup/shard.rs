@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tigerchat_core::checksum;
 use tigerchat_core::fork;
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::offline::{FileBlocks, Stopped};
@@ -68,7 +69,7 @@ impl ShardBackup {
 fn state_of(file: &Stopped) -> Digest {
     let mut encoded = Vec::new();
     file.chat().encode(&mut encoded);
-    Digest::of(&encoded)
+    Digest(checksum::of([&encoded]))
 }
 
 impl World<'_> {
