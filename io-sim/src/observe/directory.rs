@@ -86,9 +86,12 @@ impl Seen {
             seen.view = Some(state.view);
             records.push(Record::Leader { shard, node, view: state.view });
         }
-        let is_newer = state.commit > seen.commit;
-        seen.commit = seen.commit.max(state.commit);
-        if let Some(header) = replica.header(state.commit).filter(|_| is_newer) {
+        if state.commit <= seen.commit {
+            return;
+        }
+
+        seen.commit = state.commit;
+        if let Some(header) = replica.header(state.commit) {
             let ahead_s =
                 ((header.shard_time().saturating_sub(wall(now).0) + 500_000_000) / 1_000_000_000) as i64;
             if std::mem::replace(&mut seen.ahead_s, ahead_s) != ahead_s {
@@ -96,7 +99,7 @@ impl Seen {
             }
         }
         let count = replica.machine().usage().rooms;
-        if !is_newer || (std::mem::replace(&mut seen.count, count) == count && self.split_shards.is_empty()) {
+        if std::mem::replace(&mut seen.count, count) == count && self.split_shards.is_empty() {
             return;
         }
         for room in replica.machine().rooms() {

@@ -43,6 +43,17 @@ pub struct Watch {
     fullest: [usize; LOADS],
     /// The branches that it has reached.
     marks: Marks,
+    /// Unlike `last`, this also follows a mirror and a replica that recovers.
+    progress: Option<Progress>,
+}
+
+/// All that decides whether a replica's log and role have anything new to report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Progress {
+    pub(crate) state: ReplicaInfo,
+    pub(crate) life: u64,
+    pub(crate) is_current: bool,
+    pub(crate) is_mirror: bool,
 }
 
 /// What was last seen of an edge's process.
@@ -76,6 +87,11 @@ impl Watch {
         self.full = false;
         self.fullest = [0; LOADS];
         self.marks = Marks::default();
+    }
+
+    /// Returns whether the progress differs from that of the last call. Most turns change nothing.
+    pub(crate) fn note_progress(&mut self, progress: Progress) -> bool {
+        self.progress.replace(progress) != Some(progress)
     }
 
     /// The branches that it has reached since the last call.

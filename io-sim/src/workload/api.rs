@@ -420,11 +420,12 @@ impl World<'_> {
 
     /// Checks that no history starts earlier than after an earlier op. Between two of its reads, the model would miss that.
     pub(crate) fn check_firsts(&mut self, place: Place) {
-        let Some(chat) = self.replica(place).map(Replica::machine).filter(|chat| chat.ages()) else { return };
         let Some((api, view)) = self.users.api.as_ref().zip(self.view_of(place)) else { return };
         if view.commit <= api.firsts.0 || view.state_lost || self.has_agents() {
             return;
         }
+
+        let Some(chat) = self.replica(place).map(Replica::machine).filter(|chat| chat.ages()) else { return };
         let firsts: BTreeMap<_, _> =
             chat.rooms().map(|it| ((tenants::qualified(it.tenant, it.name), it.epoch), it.first)).collect();
         let revived = firsts.iter().find(|(room, first)| api.firsts.1.get(room) > Some(first));

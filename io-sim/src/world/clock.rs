@@ -47,9 +47,14 @@ impl Skew {
     pub fn world(&self, mono: Instant) -> Instant {
         // Avoids overflow. The clamped time is still beyond the end of any run.
         let passed = mono.0.saturating_sub(self.mono).min(u64::MAX / 4);
-        let speed = i128::from(ALWAYS) + i128::from(self.drift);
-        let at = (i128::from(passed) * i128::from(ALWAYS)).div_euclid(speed);
-        let mut at = u64::try_from(at).expect("clocks run forward");
+        if self.drift == 0 {
+            return Instant(passed);
+        }
+
+        // Quotient and remainder are scaled separately, because a 128-bit division is slow.
+        let million = u64::from(ALWAYS);
+        let speed = million.checked_add_signed(self.drift).expect("clocks run forward");
+        let mut at = passed / speed * million + passed % speed * million / speed;
         while self.own(at) < passed {
             at += 1;
         }
@@ -67,8 +72,11 @@ impl Skew {
         if self.drift == 0 {
             return world;
         }
-        let gained = i128::from(world) * i128::from(self.drift) / i128::from(ALWAYS);
-        u64::try_from(i128::from(world) + gained).expect("clocks run forward")
+
+        let million = i64::from(ALWAYS);
+        let whole = signed(world / u64::from(ALWAYS)) * self.drift;
+        let part = signed(world % u64::from(ALWAYS)) * self.drift / million;
+        world.checked_add_signed(whole + part).expect("clocks run forward")
     }
 }
 

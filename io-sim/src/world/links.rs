@@ -135,6 +135,8 @@ pub(crate) struct Links {
     ends: BTreeMap<(NodeId, NodeId), End>,
     /// Holds the payload of the frame that is being checked.
     pool: Pool,
+    /// The buffer in which batches are encoded.
+    encoded: Vec<u8>,
     random: Random,
 }
 
@@ -148,7 +150,7 @@ impl Links {
         });
         let nodes = nodes.collect();
         let pool = Pool::lazy(&[Class { size: payload_max, count: 1 }]);
-        let mut links = Self { nodes, ends: BTreeMap::new(), pool, random };
+        let mut links = Self { nodes, ends: BTreeMap::new(), pool, encoded: Vec::new(), random };
         for operator in links.len() - OPERATORS..links.len() {
             links.start(operator);
         }
@@ -222,14 +224,17 @@ impl Links {
             batches.push(end.channel.batch([Frame { header: header_of(frame), payload: None }].iter()));
         }
         link::sign(&mut batches, &HashKey(self.nodes[signer].peer.key));
+        let mut bytes = std::mem::take(&mut self.encoded);
         let encode = |((&(to, frame), batch), number): ((&(NodeId, &[u8]), Batch), u64)| {
-            let mut bytes = Vec::new();
+            bytes.clear();
             batch.encode(&mut bytes);
             let (lives, batch_header_len) = ((self.life(from), self.life(to)), bytes.len());
             bytes.extend_from_slice(frame);
-            SignedFrame { from, to, lives, number, batch_header_len, bytes: bytes.into() }
+            SignedFrame { from, to, lives, number, batch_header_len, bytes: bytes.as_slice().into() }
         };
-        frames.iter().zip(batches).zip(numbers).map(encode).collect()
+        let signed = frames.iter().zip(batches).zip(numbers).map(encode).collect();
+        self.encoded = bytes;
+        signed
     }
 
     /// Judges by the simulator's own record, not by the channel.
@@ -327,9 +332,9 @@ impl World<'_> {
         self.outsider.attack_links(seed);
     }
 
-    /// One item for each act of a turn: the batch of a frame that has a receiver. Empty without signed links.
+    /// One item for each act of a turn: the batch of a frame that has a receiver. Empty if there is nothing to sign.
     pub(super) fn sign_turn(&mut self, place: Place, acts: &[Act]) -> Vec<Option<SignedFrame>> {
-        if self.links.is_none() {
+        if self.links.is_none() || !acts.iter().any(|act| matches!(act, Act::Send { .. })) {
             return Vec::new();
         }
         let frames = acts.iter().map(|act| match act {

@@ -345,7 +345,9 @@ impl<'a> World<'a> {
                     self.handle_in_cluster(event);
                 }
             }
-            self.trace_changes();
+            if self.tracer.is_some() {
+                self.trace_changes();
+            }
         }
         self.now = self.now.max(end);
     }

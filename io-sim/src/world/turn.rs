@@ -11,6 +11,7 @@ use tigerchat_core::wire::frame::Command;
 use crate::disk::Disk;
 use crate::nemesis::crash_points::{Point, Side};
 use crate::observe::history::What;
+use crate::observe::observer::Progress;
 use crate::world::links::SignedFrame;
 use crate::world::network::Place;
 use crate::world::process::{self, Act, Inbound, Role, TrapAt};
@@ -80,11 +81,20 @@ impl World<'_> {
             self.watch_edge(place);
             return Vec::new();
         };
+        let Some(state) = self.view_of(place) else { return Vec::new() };
+        let progress = Progress {
+            state,
+            life: self.processes[place].life,
+            is_current: self.is_current(place),
+            is_mirror: self.is_copying(place),
+        };
+        let has_changed = self.watches[place].note_progress(progress);
+
         self.inspect_view_rooms(place);
-        if self.has_agents() {
+        if has_changed && self.has_agents() {
             self.record_replica(place);
         }
-        if self.is_copying(place) {
+        if progress.is_mirror {
             self.watch_mirror(place);
             return Vec::new();
         }
@@ -105,13 +115,15 @@ impl World<'_> {
             }
         }
         seen.into_iter().for_each(|what| self.observe_at(place, what));
-        if self.is_current(place) {
+        if progress.is_current {
             self.inspect_for_workloads(place);
         }
         self.inspect_copies(place);
         self.watch_role(place);
         self.record_head(place);
-        self.report_executed(place);
+        if has_changed {
+            self.report_executed(place);
+        }
         self.target_new_view(shard);
         self.target_upgrade(place);
         self.target_branches(place, reached);
@@ -168,9 +180,12 @@ impl World<'_> {
 
     /// Passes the points after the turn's inputs, and crashes the process if its trap has fired.
     fn turn_is_over(&mut self, place: Place) {
-        for point in std::mem::take(&mut self.processes[place].handled) {
+        let mut handled = std::mem::take(&mut self.processes[place].handled);
+        for point in handled.drain(..) {
             self.pass_point(place, point, Side::After);
         }
+        self.processes[place].handled = handled;
+
         if let Some(trap) = self.processes[place].trap.filter(|trap| trap.at == TrapAt::Effects(0)) {
             self.crash_and_restart(place, trap.power);
         } else if let Some(why) = self.processes[place].failure.take() {

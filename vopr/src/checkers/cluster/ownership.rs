@@ -59,6 +59,8 @@ impl Checker for Ownership {
             Record::Client(user, ClientEvent::Received { room, shard, .. }) => {
                 check_any_owner(run, user.tenant, room, *shard)
             }
+            // Each machine stores the same log, which is slow to decode.
+            Record::Cached { log, .. } if self.longest.values().any(|longest| longest == log) => Ok(()),
             Record::Cached { machine, log } => {
                 let decoded = DirectoryLog::decode(log).ok();
                 let recovery =
