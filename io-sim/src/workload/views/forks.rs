@@ -71,28 +71,29 @@ impl Forks {
         true
     }
 
-    /// Returns whether it has changed a frame of the edge.
-    pub(super) fn falsify(&mut self, frame: &mut Value) -> bool {
+    /// Changes a frame of the edge, and its text. The text of an entry's body stays as it is.
+    pub(super) fn falsify(&mut self, frame: &mut Value, frame_text: &mut String) {
         let current = self.current();
         if let Some(welcome) = frame.get_mut("connect") {
             welcome["cluster"] = json!(current.to_string());
             welcome["recoveries"] = json!(current - self.restored);
-            return true;
+            *frame_text = frame.to_string();
+            return;
         }
 
         self.floor = self.floor.max(number(&frame["push"]["event"]["op"]));
-        let Some(loss) = self.doomed.as_mut().filter(|_| frame["push"]["event"].is_object()) else {
-            return false;
-        };
+        let Some(loss) = self.doomed.as_mut().filter(|_| frame["push"]["event"].is_object()) else { return };
         let room = text(&frame["push"]["room"]).to_owned();
-        let entry = &mut frame["push"]["event"];
+        let entry = &frame["push"]["event"];
         let first = loss.firsts.entry((room, number(&entry["epoch"]))).or_insert(u64::MAX);
         *first = number(&entry["seq"]).min(*first);
 
         let mark = false_chain(current);
-        entry["chain"] = json!(format!("{mark}{}", &text(&entry["chain"])[mark.len()..]));
-        entry["replies"] = json!(FALSE_REPLIES);
-        true
+        let true_start = format!(r#""chain":"{}"#, &text(&entry["chain"])[..mark.len()]);
+        let false_start = format!(r#""replies":{FALSE_REPLIES},"chain":"{mark}"#);
+        assert!(frame_text.contains(&true_start), "an edge writes JSON without spaces");
+        *frame_text = frame_text.replacen(&true_start, &false_start, 1);
+        *frame = serde_json::from_str(frame_text).expect("it is still JSON");
     }
 
     /// Refuses a command, or else removes from it what the real edge does not know.

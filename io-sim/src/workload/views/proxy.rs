@@ -280,8 +280,8 @@ impl Proxy {
 
     fn on_frame(&mut self, turn: &mut Turn<'_, '_>, mut frame: String) {
         let mut value: Value = serde_json::from_str(&frame).expect("an edge sends JSON");
-        if self.forks.as_mut().is_some_and(|forks| forks.falsify(&mut value)) {
-            frame = value.to_string();
+        if let Some(forks) = &mut self.forks {
+            forks.falsify(&mut value, &mut frame);
         }
 
         if value["push"]["live"].is_object() && self.injects(turn) {
