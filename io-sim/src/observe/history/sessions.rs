@@ -97,6 +97,10 @@ pub enum SessionEvent {
         body: String,
         lacks_key: bool,
     },
+    /// A key of a message that names no epoch was refused as too old. Only the current room can be searched for it.
+    ForgottenWithoutEpoch {
+        body: String,
+    },
     /// The current bodies of a room's messages, after healing.
     #[doc(hidden)]
     Audited {

@@ -126,6 +126,8 @@ pub(super) struct Store {
     keys: BTreeMap<String, [u8; 16]>,
     /// The keys that were refused as too old.
     forgotten: BTreeSet<[u8; 16]>,
+    /// The bodies that had such a key, and no epoch.
+    forgotten_unbound: BTreeSet<String>,
     /// The rooms in which slow mode has refused a message.
     slowed: BTreeSet<String>,
     epochs: BTreeMap<String, Epoch>,
@@ -335,7 +337,10 @@ impl Store {
                 !matches!(item.last_error, Some(ErrorCode::SlowMode | ErrorCode::RateLimited));
             match item.last_error {
                 Some(ErrorCode::OutcomeUnknown) => item.is_in_doubt = true,
-                Some(ErrorCode::KeyTooOld) => self.forgotten.extend(item.write.key),
+                Some(ErrorCode::KeyTooOld) => {
+                    self.forgotten.extend(item.write.key);
+                    self.forgotten_unbound.extend(item.body().filter(|_| item.epoch() == 0));
+                }
                 Some(ErrorCode::SlowMode) => _ = self.slowed.insert(item.room().into()),
                 _ => {}
             }
@@ -410,6 +415,9 @@ impl Store {
         };
 
         if let Some(body) = item.body() {
+            if self.forgotten_unbound.contains(&body) {
+                turn.report(SessionEvent::ForgottenWithoutEpoch { body: body.clone() });
+            }
             turn.report(SessionEvent::Resolved { body, outcome });
         }
         Ok(())

@@ -35,6 +35,8 @@ struct Message {
 #[derive(Debug, Default)]
 pub struct Outbox {
     rooms: Rooms,
+    /// The bodies that nothing can find in a deleted room.
+    forgotten_without_epoch: BTreeSet<String>,
     by_body: BTreeMap<String, Message>,
     queued: usize,
     /// The operations that have forked a shard, while nodes may still serve its old history.
@@ -77,6 +79,9 @@ impl Outbox {
                 message.outcome = None;
                 message.is_owed = true;
                 message.has_lost_key |= lacks_key;
+            }
+            SessionEvent::ForgottenWithoutEpoch { body } => {
+                _ = self.forgotten_without_epoch.insert(body.clone())
             }
             SessionEvent::Resolved { body, outcome } => return self.resolved(body, *outcome),
             SessionEvent::Audited { room, bodies } => return self.audited(room, bodies),
@@ -142,6 +147,16 @@ impl Outbox {
         Ok(())
     }
 
+    fn is_absent(&self, room: &str, body: &str) -> bool {
+        self.rooms.incarnations(room).filter(|room| room.find(body).is_some()).all(|room| {
+            let is_excused = room.is_deleted && self.forgotten_without_epoch.contains(body);
+            if is_excused {
+                crate::exceptions::note("key-forgotten-with-its-room");
+            }
+            is_excused
+        })
+    }
+
     fn resolved(&mut self, body: &str, outcome: Outcome) -> Result<(), Violation> {
         let message = self.message(body)?;
         message.outcome = Some(outcome);
@@ -157,7 +172,7 @@ impl Outbox {
                 code != ErrorCode::KeyTooOld.code()
                     || self.rooms.incarnations(room).any(|room| room.first > 1 || room.is_deleted)
             }
-            _ => self.rooms.incarnations(room).all(|room| room.find(body).is_none()),
+            _ => self.is_absent(room, body),
         };
         if !is_true {
             return message.contradict(format!(
