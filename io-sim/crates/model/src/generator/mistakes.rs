@@ -50,7 +50,7 @@ impl Generator {
             ("block", 0) => ("user", "two words".into(), "user_name_invalid"),
             ("user_set", 0) => ("name", "two\nlines".into(), "malformed"),
             ("report", 0) => ("reason", "x".repeat(1025).into(), "malformed"),
-            ("react", 0..2) if call.gives("key") => ("key", "f".repeat(32).into(), "key_from_future"),
+            ("react", 0..3) if call.gives("key") => ("key", "f".repeat(32).into(), "key_from_future"),
             (_, 3) if call.gives("key") => ("key", "short".into(), "key_invalid"),
             _ => return None,
         };

@@ -111,3 +111,48 @@ impl Departure {
         result.has("erase", true)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ordered(setup: &Setup) -> Departure {
+        let mut departure = Departure::new(setup, false);
+        let [.., order] = departure.writes();
+        assert_eq!(departure.judge(setup, &order, &Ok(json!({"shard": 1, "op": 9}))), Ok(true));
+        departure
+    }
+
+    #[test]
+    fn a_deletion_is_unknown_only_after_a_fork_that_has_lost_its_order() {
+        for (op, is_allowed) in [(8, true), (9, false)] {
+            let mut setup = Setup::default();
+            let mut departure = ordered(&setup);
+            setup.lineage.0.push(Fork {
+                is_restore: false,
+                shard: 1,
+                op,
+                certain_op: op,
+                cluster: "new".into(),
+                is_own: true,
+                keeps_strays: false,
+            });
+
+            let reads = departure.reads();
+            let verdict = departure.judge(&setup, &reads[0], &Ok(json!({"shard": 1, "state": "none"})));
+            assert_eq!(verdict.is_ok(), is_allowed);
+        }
+    }
+
+    #[test]
+    fn the_message_must_be_erased_once_the_deletion_is_done() {
+        let setup = Setup::default();
+        let mut departure = ordered(&setup);
+        let reads = departure.reads();
+        let intact = Ok(json!({"shard": 1, "messages": [{"kind": MESSAGE, "body": "bye"}]}));
+        assert!(departure.judge(&setup, &reads[2], &intact).is_ok());
+
+        departure.judge(&setup, &reads[0], &Ok(json!({"shard": 1, "state": "done", "erase": true}))).unwrap();
+        assert!(departure.judge(&setup, &reads[2], &intact).is_err());
+    }
+}
