@@ -33,6 +33,7 @@ use crate::state::{Room, State};
 use crate::{Method, Setup, request};
 
 const USERS: [&str; 5] = ["ada", "bob", "cy", "dee", "eve"];
+pub(crate) const LONG_NAME: usize = 255;
 const ROOMS: [&str; 4] = ["api.a", "api.a", "api.b", "api.c"];
 const EMOJIS: [&str; 4] = ["\u{2764}", "\u{2764}\u{fe0f}", "👍", "👍🏽"];
 /// The starts of the unique texts of entries, and of profiles and titles. A driver can search disks for them.
@@ -160,7 +161,7 @@ impl Generator {
     fn name(&self, name: &str) -> String {
         // In every other scene, one user has a name of the greatest length.
         let width =
-            if name == USERS[1] && self.scene % 2 == 1 && self.early_calls.is_none() { 255 } else { 0 };
+            if name == USERS[1] && self.scene % 2 == 1 && self.early_calls.is_none() { LONG_NAME } else { 0 };
         format!("{:~<width$}", format!("{name}{}", self.scene))
     }
 

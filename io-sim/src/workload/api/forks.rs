@@ -67,6 +67,7 @@ fn translate(action: &Action<'_>) -> Option<Repeat> {
         Action::Person(_, PersonChange::Repair(Repair::Cut { epoch, through })) => {
             ("room_delete", json!({"epoch": epoch, "through": through}))
         }
+        Action::Revoke(..) => ("revoke", json!({"user": subject.user})),
         Action::Person(_, PersonChange::Repair(Repair::Revoke { before_ms })) => {
             ("revoke", json!({"user": subject.user, "before": before_ms}))
         }

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::Loss;
 use crate::call::{Call, Login, Token};
+use crate::generator::LONG_NAME;
 use crate::json::Members as _;
 use crate::state::{Entry, MEMBER, MESSAGE, Role, Room, SECOND, State};
 use crate::{Verdict, require};
@@ -17,7 +18,7 @@ pub(crate) const OPERATOR: usize = usize::MAX;
 const LONG_MUTE: u64 = 300 * SECOND;
 
 /// A command of the operator, as the call of a backend that would have its effect. `room_delete` with `through` removes
-/// only the entries up to that sequence, and `revoke` has its time in `before`.
+/// only the entries up to that sequence, and `revoke` has its time in `before`, except at release 3.
 #[derive(Clone, Debug)]
 pub struct Repeat {
     pub author: String,
@@ -30,7 +31,11 @@ impl Repeat {
         // A revocation has a digest in place of a long name.
         if self.members.text("user").starts_with(char::is_control) {
             let mut lost = losses.iter().flat_map(|loss| &loss.states).flat_map(|state| &state.revoked);
-            if let Some((user, _)) = lost.find(|(_, before)| self.members["before"] == **before) {
+            let found = match self.members.get("before") {
+                Some(time) => lost.find(|(_, before)| *time == **before),
+                None => lost.find(|(user, _)| user.len() == LONG_NAME),
+            };
+            if let Some((user, _)) = found {
                 self.members["user"] = user.as_str().into();
             }
         }
@@ -81,7 +86,8 @@ impl Loss {
             return true;
         }
         if call.method == "revoke" {
-            return self.states.iter().any(|it| it.revoked.get(user).copied() == call.number("before"));
+            let mut times = self.states.iter().filter_map(|it| it.revoked.get(user));
+            return times.any(|time| call.number("before").is_none_or(|it| it == *time));
         }
 
         let Some(kept) = same_room(self.kept(), name, epoch) else { return false };

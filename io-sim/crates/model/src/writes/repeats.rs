@@ -16,7 +16,7 @@ pub(super) fn judge(state: &State, write: Write<'_>, result: &Value) -> Verdict<
     let mut next = write.successor(state, result)?;
     if call.method == "revoke" {
         let before = next.revoked.entry(user.into()).or_default();
-        *before = call.members.number("before").max(*before);
+        *before = call.number("before").unwrap_or(result.number("time") / 1_000_000).max(*before);
         return Ok(next);
     }
 
