@@ -30,6 +30,8 @@ const FORKING: [Operation; 3] = [Operation::Recovery, Operation::Promotion, Oper
 const STRANDS: Ppm = 750_000;
 /// How long the prober insists on its edges, which may be cut off.
 const INSISTS: Duration = Duration::from_secs(2);
+/// The share of the restarts for an audit that follow a drain.
+const DRAINS: Ppm = 500_000;
 const RESTART_DELAY: Duration = Duration::from_millis(5);
 const COMPARISON_POLL: Duration = Duration::from_millis(250);
 
@@ -38,6 +40,8 @@ const COMPARISON_POLL: Duration = Duration::from_millis(250);
 pub(super) struct Follower {
     splits: Vec<Split>,
     route: Option<Route>,
+    /// The edge that sends its clients away before it is restarted.
+    draining: Option<Place>,
     comparison_polled: Instant,
 }
 
@@ -175,8 +179,12 @@ impl World<'_> {
     /// Does what the audit of this user's workload waits for.
     pub(super) fn serve_audit(&mut self, user: usize) {
         let index = (user - self.api().first) / CLIENTS;
+        if let Some(edge) = self.api().followers[index].draining.take() {
+            self.api().followers[index].route = self.restart_drained_edge(edge);
+        }
         if self.api().workloads[index].take_restart() {
-            self.api().followers[index].route = if self.healed { None } else { self.restart_edge() };
+            self.api().followers[index].route =
+                if self.healed { None } else { self.choose_audit_edge(index) };
         }
         if self.api().workloads[index].awaits_comparison() {
             self.poll_comparison(index);
@@ -232,14 +240,32 @@ impl World<'_> {
     }
 
     /// An edge that has just started can answer only from what the shards have stored.
-    fn restart_edge(&mut self) -> Option<Route> {
+    fn choose_audit_edge(&mut self, index: usize) -> Option<Route> {
         let up = Vec::from_iter(self.edge_places.iter().copied().filter(|it| self.processes[*it].is_up()));
         let any = up.get(self.random.index(up.len().max(1)));
         let edge = *up.iter().find(|edge| self.files_on(**edge).is_empty()).or(any)?;
 
+        if !self.random.chance(DRAINS) {
+            return Some(self.restart_edge(edge));
+        }
+
+        let now = self.processes[edge].time(self.now);
+        self.edge_at(edge)?.begin_drain(now, Duration::ZERO);
+        self.plan_turn(edge, self.now);
+        self.api().followers[index].draining = Some(edge);
+        Some(Route { edges: vec![edge], is_restarted: false, until: self.now.after(INSISTS) })
+    }
+
+    /// The edge may have crashed since its drain began, or the faults may have ended.
+    fn restart_drained_edge(&mut self, edge: Place) -> Option<Route> {
+        self.edge_at(edge)?.end_drain();
+        (!self.healed && self.processes[edge].is_up()).then(|| self.restart_edge(edge))
+    }
+
+    fn restart_edge(&mut self, edge: Place) -> Route {
         self.crash(edge, false);
         self.start_after(edge, RESTART_DELAY);
-        Some(Route { edges: vec![edge], is_restarted: true, until: self.now.after(INSISTS) })
+        Route { edges: vec![edge], is_restarted: true, until: self.now.after(INSISTS) }
     }
 
     /// Often makes the model ban, erase, block and revoke through the machines that have just been cut off.

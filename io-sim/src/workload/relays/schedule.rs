@@ -104,6 +104,8 @@ impl Schedule {
             let latest = if random.chance(250_000) { Duration::ZERO } else { at };
             steps.push((random.duration(&(Duration::ZERO..=latest)), Step::BackUp(peer)));
             steps.push((at, Step::Restore(peer)));
+            // The copy waits for its peers only briefly.
+            steps.push((at + LOGIN, Step::Calls));
         }
 
         // A copy that has lost entries could change an immutable room, and release 3 does not wait for its peers.

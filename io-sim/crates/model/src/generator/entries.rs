@@ -76,7 +76,7 @@ impl Generator {
             }),
             "last" => self.percent(if call.gives("since") { 3 } else { 60 }).then(|| self.below(4).into()),
             "immutable" if context.may_expire(room) && self.percent(60) => Some(true.into()),
-            "presence" => self.percent(40).then(|| self.pick(&["users", "counts"]).into()),
+            "presence" => self.percent(60).then(|| self.pick(&["users", "counts", "counts"]).into()),
             _ => self.of_rooms(room, call, name),
         }
     }

@@ -17,12 +17,15 @@ type Opening = fn(&mut Writer<'_>);
 /// Together they build every kind of state that an operation must carry.
 const STATES: [Opening; 9] =
     [conversation, moderation, people, encryption, retention, immutable, deleted, attachments, global];
-const LIMITS: [Opening; 3] = [reaction_limit, device_limit, refusals];
+const LIMITS: [Opening; 4] = [page_limit, reaction_limit, device_limit, refusals];
 /// One for each of [`STATES`]. The random calls use the first three.
 const ROOMS: [&str; STATES.len()] =
     ["api.a", "api.b", "api.c", "api.d", "api.e", "api.f", "api.g", "api.h", "api.i"];
 /// The openings of a scene that awaits operations. Each lengthens the audits.
 const BEFORE_OPERATIONS: usize = 7;
+/// The number and the length of messages that fill more than a page.
+const LONG_MESSAGES: usize = 8;
+const LONG_TEXT: usize = 700;
 /// More than a connection to a single shard's edge may have.
 const SUBSCRIPTIONS: usize = 9;
 
@@ -43,7 +46,7 @@ impl Writer<'_> {
     fn backend(&mut self, method: &'static str, mut fields: Value) {
         fields["room"] = json!(self.room);
         if ["publish", "edit"].contains(&method) {
-            fields["body"] = json!({"text": self.generator.text()});
+            fields["body"]["text"] = self.generator.text().into();
         }
         self.calls.push(call(method, fields));
     }
@@ -184,6 +187,17 @@ fn global(script: &mut Writer<'_>) {
     script.backend("export", json!({"to": second}));
 }
 
+/// An export needs several pages for these messages.
+fn page_limit(script: &mut Writer<'_>) {
+    let [ada, ..] = &script.users();
+    script.create(json!({}));
+    for _ in 0..LONG_MESSAGES {
+        let text = format!("{:x<LONG_TEXT$}", script.generator.unique("long"));
+        script.calls.push(call_as(ada, "publish", json!({"room": script.room, "body": {"text": text}})));
+    }
+    script.calls.push(call("user_export", json!({"user": ada})));
+}
+
 fn reaction_limit(script: &mut Writer<'_>) {
     let [ada, bob, ..] = &script.users();
     script.create(json!({}));
@@ -204,6 +218,7 @@ fn refusals(script: &mut Writer<'_>) {
     script.backend("subscribe", json!({}));
     script.backend("signal", json!({"body": "x".repeat(SIGNAL_MAX)}));
     script.backend("history", json!({"since_time": "2", "until_time": "1"}));
+    script.backend("import", json!({"batch": "AAAA"}));
     script.backend("history", json!({"epoch": u32::MAX}));
     script.calls.push(call("room_create", json!({"room": super::methods::UNKNOWN_DIRECT})));
 }

@@ -72,8 +72,11 @@ impl Departure {
         setup.tables.allow(call, setup, &mut refusals);
         let Some(result) = refusals.judge(outcome)? else { return Ok(false) };
 
-        // After a fork, another shard may lack its part until the edges have compared them.
-        let is_done = self.done_on.is_some_and(|shard| !has_forked || shard == result.number("shard"));
+        // After a fork, another shard may lack its part until the edges have compared them. A repeated deletion is
+        // bounded by a time, so it needs right clocks.
+        let is_done = self
+            .done_on
+            .is_some_and(|shard| !has_forked || (shard == result.number("shard") && setup.skew.is_some()));
         match call.method {
             "user_delete" => self.order = Some(result.clone()),
             "user_deletion" => self.check_progress(setup, result)?,
