@@ -7,6 +7,7 @@ use tigerchat_core::directory::agent::{Agent, IfMissing, Output};
 use tigerchat_core::directory::{DirectoryLog, NodeId, Order};
 use tigerchat_core::fork;
 use tigerchat_core::io::Fatal;
+use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId};
 use tigerchat_core::vsr::replica::ShardConfig;
@@ -177,7 +178,10 @@ impl World<'_> {
             Output::Stop { shard, replica, deletes } => {
                 let Some(place) = self.guest(host, (shard, replica)) else { return };
                 self.end_place(place, false);
-                self.group_mut(shard).places.retain(|other| !deletes || *other != place);
+                // A group that a fork has given up may still commit what this member has acknowledged.
+                if deletes && (shard != DIRECTORY || self.is_current(place)) {
+                    self.group_mut(shard).places.retain(|other| *other != place);
+                }
                 if deletes && !self.lost.has_no_disk(place) {
                     self.delete_file(host, place);
                 }
@@ -220,7 +224,6 @@ impl World<'_> {
         if self.is_ahead_of_fork(place) == Some(false) {
             self.cluster.settled_files.insert(place);
         }
-        self.group_mut(key.0).places.retain(|other| *other != place);
         self.set_aside(place);
     }
 
