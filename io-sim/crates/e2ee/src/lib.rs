@@ -15,6 +15,8 @@ mod link;
 mod model;
 mod pace;
 mod scenario;
+#[cfg(test)]
+mod tests;
 
 pub use self::checkers::Violation;
 pub use self::link::{Arrival, Link, Network, number};

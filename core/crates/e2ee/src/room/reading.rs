@@ -149,6 +149,12 @@ impl<C: Crypto> Room<C> {
             }
             Err(error) => return self.leave(cx, &error),
         };
+
+        // The cluster's id has changed during the call, so this page does not show whether the cursor's entry is lost.
+        if !self.is_located(cx) && call.params["since_time"].is_null() {
+            return self.refresh(cx);
+        }
+
         self.expect(reply.number("head"));
         if !self.is_located(cx) {
             self.locate(cx, &reply);
