@@ -42,6 +42,8 @@ impl Doubt {
         match self.risk {
             Risk::None => false,
             Risk::Repetition => could_undo(&self.call, call),
+            // The new token could be revoked before the edge sees it.
+            Risk::Effect if self.call.method == "revoke" => call.method == "refresh",
             // Nothing tells the op of a block's copy, or of a report's read.
             Risk::Effect => changes_block || (call.method == "report" && has_same_room),
             Risk::Line => changes_block || (call.is_write() && has_same_room),
