@@ -114,7 +114,7 @@ pub struct Setup {
     #[doc(hidden)]
     pub has_cut_edges: bool,
     /// The driver has operations left.
-    keeps_scene: bool,
+    awaits_operations: bool,
     /// The driver reports what the shards execute.
     learns_executions: bool,
     tables: tables::Tables,

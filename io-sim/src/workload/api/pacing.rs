@@ -189,7 +189,7 @@ impl World<'_> {
         let has_operations = self.operations_left() > 0;
         let has_agents = self.has_agents();
         let api = self.users.api.as_mut().expect("the run has the model");
-        api.workloads.iter_mut().for_each(|workload| workload.keep_scene(has_operations));
+        api.workloads.iter_mut().for_each(|workload| workload.await_operations(has_operations));
         if has_agents && !has_operations && api.calls_left() < STAGE_CALLS + HEALED_LEAST {
             api.postpone_deletion(false);
         }

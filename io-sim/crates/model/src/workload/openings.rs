@@ -79,7 +79,7 @@ impl Workload {
             return;
         }
 
-        let awaits_operations = self.setup.keeps_scene;
+        let awaits_operations = self.setup.awaits_operations;
         let calls = if awaits_operations {
             self.generator.long_opening(&self.setup)
         } else if self.scene == 1 && self.generator.percent(WITH_SHORT_OPENING) {

@@ -60,8 +60,8 @@ impl Workload {
 
     /// Sets whether the driver has operations left.
     #[doc(hidden)]
-    pub fn keep_scene(&mut self, keeps: bool) {
-        self.setup.keeps_scene = keeps;
+    pub fn await_operations(&mut self, awaits: bool) {
+        self.setup.awaits_operations = awaits;
     }
 
     #[doc(hidden)]
@@ -154,7 +154,7 @@ impl Workload {
             (Link::Ready, Some(attempt)) => {
                 self.setup.learns_executions || !attempt.call.is_write() || self.can_repeat(&attempt.call)
             }
-            (Link::Ready, None) => self.setup.keeps_scene,
+            (Link::Ready, None) => self.setup.awaits_operations,
             _ => true,
         }
     }
