@@ -33,7 +33,8 @@ fn parts_and_interruptions_do_not_change_the_report() {
 
     assert_eq!(report(folder, "--part 1/2 --journal first")["seeds"], 2);
     assert_eq!(report(folder, "--part 2/2 --journal second")["seeds"], 2);
-    assert_eq!(report(folder, "--merge first second first"), whole);
+    fs::write(folder.join("empty"), "").unwrap();
+    assert_eq!(report(folder, "--merge first second first empty"), whole);
 
     let first = fs::read(folder.join("first")).unwrap();
     fs::write(folder.join("first"), &first[..first.len() - 10]).unwrap();

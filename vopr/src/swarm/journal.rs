@@ -94,6 +94,9 @@ fn read_lines(file: &File, expected: &Header, mut take: impl FnMut(SeedResult)) 
     let mut reader = BufReader::new(file);
     let mut line = Vec::new();
     let mut complete = reader.read_until(b'\n', &mut line)?;
+    if complete == 0 {
+        return Ok(0);
+    }
 
     let header = serde_json::from_slice::<Header>(&line).ok().filter(|_| line.ends_with(b"\n"));
     let found = header.ok_or(JournalError::Foreign)?;
