@@ -7,7 +7,6 @@ use tigerchat_core::directory::commands::region::{
     Promotion, PromotionStage, plan_directory_fork, require_standby,
 };
 use tigerchat_core::directory::{Directory, RegionRequest};
-use tigerchat_core::shard::map::DIRECTORY;
 
 use super::regions::Region;
 use crate::faults::mix::Operation;
@@ -18,7 +17,6 @@ use crate::run::operations::LOOK;
 use crate::workload::notices::Notice;
 use crate::workload::restrictions::Moderation;
 use crate::world::World;
-use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 
 /// The longest time for which the old region commits alone before the promotion, and that mirrors get to catch up.
@@ -31,11 +29,6 @@ const RECLAIMED: Ppm = 300_000;
 const PARTIAL: Ppm = 250_000;
 /// The time that an operator takes to repeat a command whose node has failed.
 const REPEATED_AFTER: Duration = Duration::from_secs(2);
-
-/// Whether the directory's own group is on these nodes.
-fn is_hosted_by(directory: &Directory, nodes: &[Place]) -> bool {
-    nodes.contains(&directory.shards[&DIRECTORY].replicas[0].node.0.into())
-}
 
 /// The checks of `tigerctl region promote`. It changes something only if they pass.
 pub(super) fn check_promotion(

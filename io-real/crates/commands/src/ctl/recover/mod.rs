@@ -12,7 +12,6 @@ use std::time::Instant;
 use tigerchat_core::directory::Refusal;
 use tigerchat_core::directory::commands::Survey;
 use tigerchat_core::directory::commands::recover::{LossWatch, PlanError, Situation};
-use tigerchat_core::directory::commands::title;
 use tigerchat_core::types::{ReplicaId, ShardId};
 use tigerchat_node::backup::archive::Archive;
 use tigerchat_runtime::error::Failure;
