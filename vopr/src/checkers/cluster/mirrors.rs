@@ -50,6 +50,12 @@ impl Shard {
         newest > forks && old.is_some() && old == self.entries.get(&self.origin(newest, op))
     }
 
+    /// Whether an op was reported as copied since the last recovery. One from a mirror leaves the shard without mirrors.
+    fn is_any_copied(&self) -> bool {
+        let since = self.recovered.last().copied().unwrap_or(0);
+        self.copied.range(since..).any(|(_, op)| *op > 0)
+    }
+
     fn check_deletion(&self, file: StoredLog) -> Result<(), String> {
         let is_behind = file.forked_at.is_none_or(|op| file.head <= op);
         require(is_behind || self.is_kept(file.forks, file.head), || {
@@ -109,7 +115,7 @@ impl Shard {
                 self.complete.retain(|id| *id != of);
                 self.complete.extend(is_complete.then_some(of));
                 // A shard is not seeded before its other mirrors are placed, and the first can only catch up by a transfer.
-                let is_unseeded = all.len() == 1 && self.copied.values().all(|op| *op == 0);
+                let is_unseeded = all.len() == 1 && !self.is_any_copied();
                 let is_kept = all.iter().any(|id| self.complete.contains(id));
                 require(is_kept || is_unseeded || !all.contains(&of), || {
                     format!("mirror {} has given up the last complete state", of.0)
