@@ -97,13 +97,14 @@ impl World<'_> {
 
     /// Dry runs with flags that are mostly wrong. If one is not refused, the checker judges its plan.
     fn try_careless_commands(&mut self, rescue: &Rescue, observation: &mut Observation, random: &mut Random) {
-        let shards = Vec::from_iter(rescue.log.directory().data_shards().map(|it| it.id));
-        let commands = [
-            Flags { shards: vec![*random.pick(&shards)], ..Flags::default() },
-            Flags { empty: vec![*random.pick(&shards)], ..Flags::default() },
-            Flags { reclaim: Some("elsewhere".into()), ..Flags::default() },
-            Flags::default(),
-        ];
+        let mut commands =
+            vec![Flags::default(), Flags { reclaim: Some("elsewhere".into()), ..Flags::default() }];
+        for shard in rescue.log.directory().data_shards().map(|it| it.id) {
+            let alone = Flags { shards: vec![shard], ..Flags::default() };
+            commands.push(Flags { empty: vec![shard], has_backup: true, ..alone.clone() });
+            commands.push(alone);
+        }
+
         for flags in commands {
             _ = self.plan_recovery(rescue, observation, &flags, random);
         }
