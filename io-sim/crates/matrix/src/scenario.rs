@@ -76,7 +76,9 @@ pub(crate) struct Scenario {
 impl Scenario {
     pub(crate) fn new(seed: u64, older: &BTreeSet<OlderStore>) -> Self {
         let (mut ledger, mut host) = (Ledger::new(seed), Host::default());
-        let (compare, page) = (500 + 700 * ledger.below(2), 2 + ledger.below(12) as usize);
+        // A comparison through an edge of the standby region takes up to 500 ms, and the bridge must be idle in between.
+        let compare = 900 + 300 * ledger.below(2);
+        let page = 2 + ledger.below(12) as usize;
         host.timing =
             Timing { scan: 400, compare, probe: 250, pause_max: 250, timeout: 3_000, hold: 60_000, page };
         ledger.has_retention = ledger.chance(15);
