@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tigerchat_core::directory::balancer;
+use tigerchat_core::directory::{Directory, MirrorReport, Observed, balancer};
 use tigerchat_core::types::Instant;
 
 use crate::faults::FrameFaults;
@@ -26,6 +26,21 @@ const OUTAGE: Duration = Duration::from_millis(2_500);
 const LAST_FRAME_FAULTS: (Ppm, Duration) = (30_000, Duration::from_millis(100));
 /// Longer than the balancer bars a first transfer.
 const QUIET: Duration = Duration::from_secs(3);
+/// A mirror that lags by more is still catching up, although it may count as current for some seconds.
+const SETTLED_LAG: Duration = Duration::from_secs(1);
+
+fn mirror_waits(directory: &Directory, observed: &Observed) -> Vec<String> {
+    let mut waits = Vec::new();
+    for shard in directory.data_shards() {
+        for mirror in directory.mirrors_of(shard.id) {
+            let lag = observed.replica(shard.id, mirror).and_then(|it| MirrorReport::of(it)?.lag);
+            if lag > Some(SETTLED_LAG) {
+                waits.push(format!("mirror {} of shard {} is catching up", mirror.id.0, shard.id.0));
+            }
+        }
+    }
+    waits
+}
 
 impl World<'_> {
     /// Starts the first nodes, their residents and their operator.
@@ -147,6 +162,7 @@ impl World<'_> {
             .into_iter()
             .chain(plan.next.map(|step| step.reason))
             .chain(requests)
+            .chain(mirror_waits(directory, &observed))
             .chain(unnoticed.map(|node| format!("the dead node {} counts as live", node.name)))
             .chain(self.extension_wait(directory))
             .chain(agent.is_compaction_due().then(|| "compact the directory's log".into()))
