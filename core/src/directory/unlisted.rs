@@ -3,8 +3,11 @@
 //!
 //! Invariant: a file is not called unlisted while a fork or a rejoin may still look for it under its name.
 
+use alloc::vec::Vec;
+
 use super::state::{Directory, NodeId, NodeState};
-use crate::shard::map::DIRECTORY;
+use crate::shard::lineage::ForkPlan;
+use crate::shard::map::{DIRECTORY, FIRST_SHARD};
 use crate::types::{ReplicaId, ShardId};
 
 impl Directory {
@@ -25,7 +28,37 @@ impl Directory {
             Some(entry) => replica <= entry.highest,
             None => shard <= self.highest_shard,
         };
-        was_given_out && !self.nodes.keys().any(|other| self.lists(*other, shard, replica))
+        was_given_out && !self.lists_elsewhere(node, shard, replica)
+    }
+
+    pub(super) fn lists_elsewhere(&self, node: NodeId, shard: ShardId, replica: ReplicaId) -> bool {
+        self.nodes.keys().any(|other| *other != node && self.lists(*other, shard, replica))
+    }
+
+    /// The forks that an unlisted file may have missed. Unless it is [ahead](crate::fork::is_ahead) of them, it must be
+    /// settled, or `reconcile` would repeat the current history. `first_forks` are those from before the directory.
+    ///
+    /// `None` if the directory may have lost the whole shard. It has no fork then, so nothing of the file is repeated.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn forks_after_unlisted(
+        &self,
+        shard: ShardId,
+        replica: ReplicaId,
+        first_forks: &[ForkPlan],
+    ) -> Option<Vec<ForkPlan>> {
+        let mut forks = Vec::from_iter(first_forks.iter().copied().filter(|plan| plan.fork.shard == shard));
+        forks.extend(self.forks_of(shard));
+
+        let may_be_lost =
+            shard != FIRST_SHARD && self.hosted_shard(shard).is_none() && self.may_have_lost_changes();
+        if may_be_lost && forks.is_empty() {
+            return None;
+        }
+
+        // A replica that was added after a fork has not missed it, even if its file does not name its history yet.
+        forks.retain(|plan| replica < plan.first);
+        Some(forks)
     }
 
     fn lists(&self, node: NodeId, shard: ShardId, replica: ReplicaId) -> bool {
@@ -62,6 +95,36 @@ mod tests {
         let through = recovery.plan.first;
         directory.apply(&Change::Recover { recovery }).unwrap();
         Change::Established { shard, through }
+    }
+
+    #[test]
+    fn an_unlisted_file_is_compared_only_with_the_forks_after_its_replica() {
+        let (mut directory, _) = cluster(&["", "", ""], 1);
+        let without_forks = directory.clone();
+        recover(&mut directory, DIRECTORY);
+        recover(&mut directory, SHARD);
+        let forks = directory.forks_of(SHARD);
+        let old = ReplicaId(0);
+        let new = forks[0].first;
+
+        assert_eq!(without_forks.forks_after_unlisted(SHARD, old, &[]), Some(Vec::new()));
+        assert_eq!(without_forks.forks_after_unlisted(SHARD, old, &forks), Some(forks.clone()));
+        assert_eq!(without_forks.forks_after_unlisted(SHARD, new, &forks), Some(Vec::new()));
+        assert_eq!(without_forks.forks_after_unlisted(ShardId(2), old, &forks), Some(Vec::new()));
+
+        assert_eq!(directory.forks_after_unlisted(SHARD, new, &[]), Some(Vec::new()));
+        assert_eq!(directory.forks_after_unlisted(SHARD, old, &[]), Some(forks));
+        assert_eq!(directory.forks_after_unlisted(ShardId(2), old, &[]), None);
+    }
+
+    #[test]
+    fn after_a_recovery_a_neighbours_file_is_still_known_as_such() {
+        let (mut directory, _) = cluster(&["", "", ""], 1);
+        recover(&mut directory, DIRECTORY);
+
+        assert!(directory.lists_elsewhere(NODE, SHARD, ReplicaId(1)));
+        assert!(!directory.lists_elsewhere(NODE, SHARD, ReplicaId(0)));
+        assert!(!directory.lists_elsewhere(NODE, SHARD, ReplicaId(3)));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use tigerchat_core::directory::agent::{Agent, IfMissing, Output};
 use tigerchat_core::directory::{DirectoryLog, NodeId, Order};
 use tigerchat_core::fork;
 use tigerchat_core::io::Fatal;
+use tigerchat_core::shard::lineage::ForkPlan;
 use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId};
@@ -204,16 +205,13 @@ impl World<'_> {
     fn is_ahead_of_fork(&mut self, place: Place) -> Option<bool> {
         let directory = self.agent(self.host_of(place)).expect("it runs").directory();
         let forks = directory.forks_guarding_files(self.shard_at(place));
-        if forks.is_empty() {
-            return None;
-        }
+        (!forks.is_empty()).then(|| self.is_ahead_of(place, &forks))
+    }
 
+    fn is_ahead_of(&mut self, place: Place, forks: &[ForkPlan]) -> bool {
         let sealing = self.sealer_of(place);
         let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
-        Some(
-            fork::is_ahead(&sealing, &mut |offset, into| disk.read_now(offset, into).is_ok(), &forks)
-                == Ok(true),
-        )
+        fork::is_ahead(&sealing, &mut |offset, into| disk.read_now(offset, into).is_ok(), forks) == Ok(true)
     }
 
     fn set_unlisted_aside(&mut self, place: Place) {
@@ -221,7 +219,9 @@ impl World<'_> {
         assert!(!self.processes[place].is_up(), "the file of the running replica {key:?} is set aside");
         self.record(Record::Note(format!("the directory does not list {key:?}")));
 
-        if self.is_ahead_of_fork(place) == Some(false) {
+        let directory = self.agent(self.host_of(place)).expect("it runs").directory();
+        let forks = directory.forks_after_unlisted(key.0, key.1, &[]);
+        if forks.is_some_and(|forks| !self.is_ahead_of(place, &forks)) {
             self.cluster.settled_files.insert(place);
         }
         self.set_aside(place);

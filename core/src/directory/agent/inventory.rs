@@ -14,6 +14,7 @@ pub(super) struct Inventory {
     pub(super) files: BTreeSet<(ShardId, ReplicaId)>,
     /// The directory's position at the last comparison.
     compared: (u64, u64),
+    may_share_folder: bool,
 }
 
 impl Agent {
@@ -23,6 +24,12 @@ impl Agent {
         // A new node formats this file before it knows of the directory, and deletes it if it is never used.
         let first = self.config.first.as_ref().map(|(id, _)| (FIRST_SHARD, *id));
         self.inventory.files.extend(files.iter().filter(|file| Some(**file) != first));
+    }
+
+    /// Sets whether the files of other nodes may be among those of [`Self::set_files`].
+    #[doc(hidden)]
+    pub fn set_shared_folder(&mut self, may_share_folder: bool) {
+        self.inventory.may_share_folder = may_share_folder;
     }
 
     pub(super) fn set_unlisted_aside(&mut self) {
@@ -38,6 +45,9 @@ impl Agent {
 
         self.inventory.compared = position;
         self.inventory.files.retain(|&(shard, replica)| {
+            if self.inventory.may_share_folder && directory.lists_elsewhere(me, shard, replica) {
+                return false;
+            }
             if !directory.is_unlisted(me, shard, replica) {
                 return true;
             }

@@ -321,3 +321,38 @@ def test_an_abandoned_file_without_a_superblock_stays_due(tmp_path):
         (step,) = [line for line in printed.splitlines() if "damaged.abandoned on a: NOT DONE" in line]
         site.ctl("reconcile", "--skip", step.split()[0])
         assert site.files("a", "damaged.abandoned")
+
+
+@pytest.mark.parametrize("is_recovered", [True, pytest.param(False, marks=pytest.mark.slow)])
+def test_an_unlisted_file_of_the_current_history_shows_no_lost_changes(tmp_path, is_recovered):
+    with Fragile(tmp_path / "cluster") as site:
+        users = Users(site.begin())
+        if is_recovered:
+            site.kill("bc")
+            site.ctl("recover", "--yes")
+            site.resume("bc")
+            site.heals()
+        users.ok("block", "ada", user="bob")
+        site.publish("room", "never-lost")
+        site.fill("c", 3)
+        site.heals()
+
+        site.kill("c")
+        (file,) = site.files("c")
+        late = file.rename(tmp_path / f"shard-1-{file.name}")
+        site.ctl("replace", "c", "--yes", "--no-wait")
+        site.resume("c")
+        site.heals()
+        assert "created the directory" in site.ctl("shard", "add")
+        users.ok("unblock", "ada", user="bob")
+
+        site.kill("c")
+        late.rename(file.with_name(late.name))
+        site.resume("c")
+        wait_until("the file is set aside", lambda: site.files("c", f"{late.name}.abandoned"))
+        site.heals()
+
+        saved = tmp_path / "lost.jsonl"
+        site.ctl("reconcile", "--yes", "--out", saved)
+        assert not users.is_blocked("bob", by="ada")
+        assert not saved.exists() or "never-lost" not in saved.read_text()

@@ -86,10 +86,14 @@ pub(super) fn first_replica(config: &Config, log: &DirectoryLog) -> Option<Repli
     (!waits).then_some(replica)
 }
 
+/// Only one node can write the audit log that a data folder has by default.
+fn may_share_folder(config: &Config) -> bool {
+    config.values.is_given("audit.folder") || config.has_other_node_begun_here()
+}
+
 /// The replicas whose files are in the data folder, without those that may be another node's.
 fn own_files(config: &Config, directory: &Directory) -> Vec<(ShardId, ReplicaId)> {
-    // Only one node can write the audit log that a data folder has by default.
-    let may_share_folder = config.values.is_given("audit.folder") || config.has_other_node_begun_here();
+    let may_share_folder = may_share_folder(config);
 
     let mut own = Vec::new();
     for (path, shard, id) in files::list(config) {
@@ -127,8 +131,9 @@ pub(super) fn plan(
     };
     let past = Past {
         reached: config.begun().map_or((0, 0), |begun| begun.directory),
-        forks: single_shard::plans(&config.recoveries).iter().map(|plan| plan.fork).collect(),
+        forks: single_shard::plans(&config.recoveries),
         files: own_files(config, log.directory()),
+        may_share_folder: may_share_folder(config),
     };
     let store: Box<dyn Store> = Box::new(config.clone());
     AgentPlan {

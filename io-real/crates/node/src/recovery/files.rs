@@ -223,8 +223,14 @@ pub fn set_aside(path: &Path) {
         disk::with_suffix(path, &suffix)
     };
     let Some(aside) = (1..1000).map(named).find(|aside| is_absent(aside)) else { return };
-    // A file that a rejoin has settled stays so.
-    let _ = std::fs::rename(marker_of(path), marker_of(&aside));
+
+    // A settled file stays so.
+    if let Err(error) = std::fs::rename(marker_of(path), marker_of(&aside))
+        && error.kind() != ErrorKind::NotFound
+    {
+        return warn!(file = %path.display(), "cannot set a data file aside: {error}");
+    }
+
     match disk::platform::rename_no_replace(path, &aside).and_then(|()| disk::flush_folder_of(path)) {
         Ok(()) => warn!(
             file = %aside.display(),

@@ -12,7 +12,7 @@ use tigerchat_core::directory::{Directory, DirectoryLog, NodeId, Notice};
 use tigerchat_core::io::{Fatal, FileId};
 use tigerchat_core::node::Node;
 use tigerchat_core::pool::{Class, Pool};
-use tigerchat_core::shard::lineage::Fork;
+use tigerchat_core::shard::lineage::ForkPlan;
 use tigerchat_core::types::{Instant, Now, ReplicaId, ShardId};
 use tigerchat_node::metrics::Placement;
 use tigerchat_runtime::net::frame_decoder::Receiver;
@@ -54,9 +54,11 @@ pub struct Past {
     /// See [`Agent::set_reached`].
     pub reached: (u64, u64),
     /// The forks from before the cluster had a directory.
-    pub forks: Vec<Fork>,
+    pub forks: Vec<ForkPlan>,
     /// The replicas whose files are in its folder.
     pub files: Vec<(ShardId, ReplicaId)>,
+    /// Some of those files may be another node's.
+    pub may_share_folder: bool,
 }
 
 impl AgentPlan {
@@ -67,7 +69,7 @@ impl AgentPlan {
 pub(super) struct Driver {
     agent: Agent,
     files: Option<Files>,
-    forks: Vec<Fork>,
+    forks: Vec<ForkPlan>,
     on_change: Option<OnChange>,
     /// The agent has had input since its last tick that cannot wait for its deadline.
     has_news: bool,
@@ -116,6 +118,7 @@ impl Hosting {
         agent.set_profile(profile);
         agent.set_reached(past.reached);
         agent.set_files(&past.files);
+        agent.set_shared_folder(past.may_share_folder);
         self.loops_max = loops;
         self.driver = Some(Driver {
             agent,
@@ -247,10 +250,8 @@ impl Hosting {
             Output::Changed(directory) => {
                 if let Some(mut front) = outside.front.as_ref().map(Host::change) {
                     let (edge, now) = front.edge_mut();
-                    edge.set_lineage(
-                        now,
-                        driver.forks.iter().chain(directory.lineage().forks()).copied().collect(),
-                    );
+                    let first_forks = driver.forks.iter().map(|plan| &plan.fork);
+                    edge.set_lineage(now, first_forks.chain(directory.lineage().forks()).copied().collect());
                     if let Some(map) = driver.agent.shard_map() {
                         edge.set_shard_map(now, map);
                         edge.set_local_replicas(driver.agent.placed_replicas());
@@ -282,7 +283,7 @@ impl Hosting {
             }
             Output::SetAside { shard, replica } => self.push(Task::SetAside(shard, replica)),
             Output::SetUnlistedAside { shard, replica } => {
-                let forks = driver.agent.directory().forks_guarding_files(shard);
+                let forks = driver.agent.directory().forks_after_unlisted(shard, replica, &driver.forks);
                 self.push(Task::SetUnlistedAside(shard, replica, forks));
             }
             Output::Stop { shard, replica, deletes } => {

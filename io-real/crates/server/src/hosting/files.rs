@@ -36,7 +36,8 @@ pub(super) enum Task {
     /// It is answered with [`Message::Opened`] or [`Message::Missing`].
     Start(FileId, Box<Start>),
     SetAside(ShardId, ReplicaId),
-    SetUnlistedAside(ShardId, ReplicaId, Vec<ForkPlan>),
+    /// With the forks that the file may have missed, or `None` if its whole shard may be lost.
+    SetUnlistedAside(ShardId, ReplicaId, Option<Vec<ForkPlan>>),
     /// A file that may have the only copy of lost entries is set aside instead.
     Delete(ShardId, ReplicaId, Vec<ForkPlan>),
     /// It is answered with [`Message::Disk`].
@@ -155,7 +156,7 @@ impl Worker {
                     recovery::files::set_aside(&self.store.path(shard, replica));
                 }
                 Task::SetUnlistedAside(shard, replica, forks) => {
-                    self.set_unlisted_aside(shard, replica, &forks)
+                    self.set_unlisted_aside(shard, replica, forks.as_deref());
                 }
                 Task::Delete(shard, replica, forks) => self.delete(shard, replica, &forks),
                 Task::Measure => self.measure(),
@@ -246,14 +247,20 @@ impl Worker {
         (expected != found).then(|| format!("expected {expected} in {}, found {found}", path.display()))
     }
 
-    fn set_unlisted_aside(&self, shard: ShardId, replica: ReplicaId, forks: &[ForkPlan]) {
+    fn set_unlisted_aside(&self, shard: ShardId, replica: ReplicaId, forks: Option<&[ForkPlan]>) {
         let path = &self.store.path(shard, replica);
         if data_file::is_absent(path) {
             return;
         }
 
+        // This also fails if another process has the file open. The next start tries again.
+        let is_ahead = match self.store.is_ahead(path, forks.unwrap_or_default()) {
+            Ok(is_ahead) => is_ahead,
+            Err(error) => return warn!(file = %path.display(), "cannot set a data file aside: {error}"),
+        };
+
         // `reconcile` would otherwise repeat the changes that the current history has made since its last fork.
-        let has_lost_nothing = !forks.is_empty() && matches!(self.store.is_ahead(path, forks), Ok(false));
+        let has_lost_nothing = forks.is_some() && !is_ahead;
         if has_lost_nothing && let Err(error) = recovery::lost::mark_settled(path) {
             return warn!(file = %path.display(), "cannot set a data file aside: {error}");
         }
