@@ -460,6 +460,10 @@ impl Disk {
         self.damaged.contains_key(&sector)
     }
 
+    pub(crate) fn has_damage(&self) -> bool {
+        !self.damaged.is_empty() || !self.unreadable.is_empty()
+    }
+
     /// Whether the disk was never corrupted and its reads are reliable, both now and since its process
     /// started. A read that was misdirected just before healing must not be blamed on the replica.
     #[must_use]

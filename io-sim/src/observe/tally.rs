@@ -52,6 +52,8 @@ pub enum Tally {
     Operated(Operation, Option<TenantId>),
     /// The model has judged this many further successful replies.
     Judged { replies: u32, during_faults: bool },
+    /// The faults have paused for this long, because a step starved.
+    Paused { ms: u64 },
     /// A result was accepted, or a fault left out, under this exception of `docs/internals/testing/exceptions.md`.
     Excused(&'static str),
 }

@@ -33,8 +33,7 @@ const ORDER_FAILS: Ppm = 100_000;
 /// Whether a step waits for a choice of the operator, which then gives `--skip`.
 fn needs_decision(step: &Step) -> bool {
     let Verdict::Waits(advice) = &step.verdict else { return false };
-    let is_damaged_file = step.what.starts_with("read ");
-    is_damaged_file || advice.ends_with("appoint one") || advice.ends_with("Then skip this")
+    advice.ends_with("appoint one") || advice.ends_with("Then skip this")
 }
 
 /// How the operator runs the command.
@@ -128,7 +127,7 @@ impl Console<'_, '_> {
             execution::hold_unapproved(&mut plan, &approved);
         }
 
-        let skipped = self.choose_skips(&plan, attempt);
+        let skipped = self.choose_skips(&plan, region, attempt);
         execution::skip(&mut plan, &skipped).expect("the plan lists these steps");
         execution::carry_out(
             &mut plan,
@@ -152,15 +151,26 @@ impl Console<'_, '_> {
     }
 
     /// The values of `--skip`, after a look at the plan.
-    fn choose_skips(&mut self, plan: &[Step], attempt: Attempt) -> Vec<String> {
+    fn choose_skips(&mut self, plan: &[Step], region: &RegionFiles, attempt: Attempt) -> Vec<String> {
         let mut ids = Vec::new();
-        for step in plan.iter().filter(|it| attempt != Attempt::AfterFork && needs_decision(it)) {
+        for step in plan.iter().filter(|_| attempt != Attempt::AfterFork) {
+            let exception = if needs_decision(step) {
+                "skipped-step"
+            } else if self.world.reads_damaged_witness(step, region) {
+                "skipped-damaged-witness"
+            } else {
+                continue;
+            };
+
             self.note(format!("{}: skipped after {:?}", step.what, step.verdict));
-            self.world.tally(Tally::Excused("skipped-step"));
+            self.world.tally(Tally::Excused(exception));
             ids.push(step.id());
         }
 
         if attempt == Attempt::WithoutPeers {
+            for _ in plan.iter().filter(|it| it.verdict.awaits_peer()) {
+                self.world.tally(Tally::Excused("skipped-wait-for-peer"));
+            }
             ids.push(execution::WAITING.into());
         }
         ids

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tigerchat_core::chat::lost::{ChangeSink, LostChange};
 use tigerchat_core::directory::{Directory, DirectoryLog};
 use tigerchat_core::fork::reconcile::{
-    Evidence, Findings, OldFile, Unreadable, WitnessName, plan_directory, read_lost,
+    Evidence, Findings, OldFile, Step, Unreadable, WitnessName, plan_directory, read_lost,
 };
 use tigerchat_core::fork::{self, ForkError};
 use tigerchat_core::offline::Stopped;
@@ -42,9 +42,17 @@ pub(crate) struct StoredFile {
     place: Place,
     image: Image,
     keys: Sealer,
+    /// A fault has damaged a sector, which has not been written since.
+    is_damaged: bool,
 }
 
 impl StoredFile {
+    fn is_in_transfer(&self) -> bool {
+        let stopped =
+            Stopped::read_sealed(self.keys.clone(), &mut |offset, into| self.image.read(offset, into));
+        stopped.is_ok_and(|it| it.superblock.transferring)
+    }
+
     fn search(&self, fork: ForkPoint) -> Findings {
         let mut read = |offset, into: &mut [u8]| self.image.read(offset, into);
         let stopped = Stopped::read_sealed(self.keys.clone(), &mut read)
@@ -96,9 +104,10 @@ impl World<'_> {
         let name = format!("n{host}/{}-{}-{}", shard.0, replica.0, self.now.0);
 
         let keys = self.current_keys(place);
-        let image = self.processes[place].disk.as_ref().expect("replicas have disks").cached_image();
+        let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
+        let image = disk.cached_image();
         let assessed = fork::assess(keys.clone(), &mut |offset, into| image.read(offset, into));
-        StoredFile { host, name, shard, assessed, place, image, keys }
+        StoredFile { host, name, shard, assessed, place, image, keys, is_damaged: disk.has_damage() }
     }
 
     /// Keeps a copy of a file that is set aside, because its place may get a new one.
@@ -197,6 +206,13 @@ impl World<'_> {
             heads.entry(shard).or_insert(head);
         }
         Gathered { evidence, heads }
+    }
+
+    /// Whether a step stands for an unreadable file that a fault or an unfinished state transfer has damaged.
+    pub(super) fn reads_damaged_witness(&self, step: &Step, region: &RegionFiles) -> bool {
+        let mut files = region.stored.iter().chain(&self.cluster.witnesses.abandoned);
+        let file = files.find(|file| step.what.starts_with(&format!("read {} on ", file.name)));
+        file.is_some_and(|file| file.is_damaged || file.is_in_transfer())
     }
 
     pub(super) fn settle_witnesses(&mut self, names: &[WitnessName], region: &RegionFiles) {

@@ -483,6 +483,9 @@ impl World<'_> {
             store.put(reply, now);
             self.tally_upload(self.users.users[user].tenant);
         }
+        if frame.get("error").is_some_and(|error| error["temporary"] == true) {
+            self.report_obstacles();
+        }
         self.drive_model(user, |workload, client, now| workload.received(client, &frame, now));
         if let Some(receipt) = frame.get("receipt") {
             self.observe_receipt(self.users.users[user].tenant, receipt);

@@ -20,6 +20,9 @@ pub(crate) struct Meetings {
     /// The successful replies that the model has judged.
     replies: u64,
     replies_during_faults: u64,
+    /// The simulated time for which the faults have paused.
+    #[serde(default)]
+    paused_ms: u64,
 }
 
 /// Finds the meetings of one run in its tallies.
@@ -50,6 +53,7 @@ impl Tracker {
                     self.meetings.replies_during_faults += u64::from(replies);
                 }
             }
+            Tally::Paused { ms } => self.meetings.paused_ms += ms,
             Tally::Excused(name) => crate::exceptions::note(name),
         }
     }
@@ -74,6 +78,7 @@ impl Meetings {
         }
         self.replies += other.replies;
         self.replies_during_faults += other.replies_during_faults;
+        self.paused_ms += other.paused_ms;
     }
 
     /// One sentence for each gap that a swarm of `seeds` seeds must not have.
@@ -99,12 +104,20 @@ impl Meetings {
     /// The meetings of a swarm without a gap.
     #[cfg(test)]
     pub(crate) fn complete() -> Self {
-        Self { pairs: all_pairs().map(|pair| (pair, 1)).collect(), replies: 2, replies_during_faults: 1 }
+        Self {
+            pairs: all_pairs().map(|pair| (pair, 1)).collect(),
+            replies: 2,
+            replies_during_faults: 1,
+            paused_ms: 0,
+        }
     }
 }
 
 impl fmt::Display for Meetings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.paused_ms > 0 {
+            writeln!(f, "the faults paused for {} simulated seconds", self.paused_ms / 1_000)?;
+        }
         write!(f, "{:<24}", "runs in which they met")?;
         Operation::ALL.iter().try_for_each(|operation| write!(f, "{:>11}", operation.name()))?;
         writeln!(f)?;

@@ -10,6 +10,7 @@ pub(super) use self::pass::answer;
 use super::tables::{self, Changes, DeletionRow, LongNameRow, Row as _};
 use super::{Chat, Done, Turn};
 use crate::errors::ErrorCode;
+use crate::store::pages::TableShape;
 use crate::types::TenantId;
 
 /// The tables take at most one in this many of the spare blocks, unless the smallest need more.
@@ -29,6 +30,23 @@ impl Chat {
         self.rules().change_stream && !self.changes.are_tracked()
     }
 
+    /// Whether even the smallest tables of the change stream cannot be added.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lacks_space_for_changes(&self) -> bool {
+        self.can_begin_tracking()
+            && (!self.is_extended()
+                || self.forest.is_full()
+                || !self.forest.has_space_for(&self.shapes_with_changes(1)))
+    }
+
+    fn shapes_with_changes(&self, deletions: u32) -> Vec<TableShape> {
+        // Tables are numbered without gaps.
+        let names = self.forest.slots(LongNameRow::TABLE).max(1);
+        let earlier = self.forest.tables().take(LongNameRow::TABLE).chain([LongNameRow::shape(names)]);
+        earlier.chain(tables::change_shapes(self.limits.rooms, deletions)).collect()
+    }
+
     /// Adds the tables, which copies all others. The list of deletions is as long as the table of rooms, if that fits.
     pub(super) fn track_changes(&mut self, turn: Turn) -> Done {
         if !turn.rules.change_stream {
@@ -38,12 +56,10 @@ impl Chat {
             return Ok(turn.outcome());
         }
 
-        // Tables are numbered without gaps.
         let rooms = self.limits.rooms;
         let names = self.forest.slots(LongNameRow::TABLE).max(1);
         for deletions in (0..=rooms.ilog2()).map(|halvings| rooms >> halvings) {
-            let earlier = self.forest.tables().take(LongNameRow::TABLE).chain([LongNameRow::shape(names)]);
-            let shapes: Vec<_> = earlier.chain(tables::change_shapes(rooms, deletions)).collect();
+            let shapes = self.shapes_with_changes(deletions);
             if self.forest.grow(self.forest.rooms(), &shapes, if deletions > 1 { SHARE } else { 1 }) {
                 self.long_names.slots.grow(names);
                 self.changes = Changes::begin(&mut self.forest, turn.time);

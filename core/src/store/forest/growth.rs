@@ -130,16 +130,34 @@ impl Forest {
     /// It copies all pages in use. Even a refused call changes the next manifest, which then allows more.
     pub fn grow(&mut self, rooms: u32, tables: &[TableShape], share: u64) -> bool {
         self.growth.is_recorded = true;
-        let wanted = [TableShape { slot_bytes: 8, slots: rooms }].into_iter().chain(tables.iter().copied());
-        let steps = wanted.enumerate().map(|(table, shape)| Step { table, shape });
-        let steps: Vec<Step> =
-            steps.filter(|step| self.pages.shape(step.table) != Some(step.shape)).collect();
+        let steps = self.steps_to(rooms, tables);
         if steps.is_empty() {
             return true;
         }
+
+        let Some(cost) = self.cost_of(&steps, share) else { return false };
+        self.growth.spare -= cost;
+        self.extend(&steps);
+        self.growth.steps.extend(steps);
+        true
+    }
+
+    /// Whether all spare blocks suffice for these larger tables.
+    pub(crate) fn has_space_for(&self, tables: &[TableShape]) -> bool {
+        self.cost_of(&self.steps_to(self.rooms(), tables), 1).is_some()
+    }
+
+    fn steps_to(&self, rooms: u32, tables: &[TableShape]) -> Vec<Step> {
+        let wanted = [TableShape { slot_bytes: 8, slots: rooms }].into_iter().chain(tables.iter().copied());
+        let steps = wanted.enumerate().map(|(table, shape)| Step { table, shape });
+        steps.filter(|step| self.pages.shape(step.table) != Some(step.shape)).collect()
+    }
+
+    /// The spare blocks that these steps take, or `None` if they are refused.
+    fn cost_of(&self, steps: &[Step], share: u64) -> Option<u64> {
         let now: Vec<TableShape> = self.pages.shapes().collect();
         let blocks = blocks_of(&self.shape, &now);
-        let Some(grown) = after(&self.shape, now, &steps) else { return false };
+        let grown = after(&self.shape, now, steps)?;
         // The reserve has two copies of every page, and their references in the manifest.
         let added = blocks_of(&self.shape, &grown) - blocks;
         let cost = 2 * added + added / 8 + ROUNDING;
@@ -148,12 +166,9 @@ impl Forest {
             || total > self.growth.total_max
             || self.growth.steps.len() + steps.len() > STEPS_MAX
         {
-            return false;
+            return None;
         }
-        self.growth.spare -= cost;
-        self.extend(&steps);
-        self.growth.steps.extend(steps);
-        true
+        Some(cost)
     }
 
     /// Allows rows. The reserve covers them from the next checkpoint on, and until then they get spare blocks.

@@ -62,7 +62,7 @@ pub use self::shards::splits::Split;
 pub use self::tables::Table;
 pub use self::workload::{CLIENTS, Step, TERMINAL, Workload};
 #[doc(hidden)]
-pub use self::workload::{GivenKey, Release, Remark, Signature, Ticket};
+pub use self::workload::{GivenKey, Obstacles, Release, Remark, Signature, Ticket};
 
 /// A method's name, and those of its members.
 pub type Method = (&'static str, &'static [&'static str]);

@@ -7,6 +7,7 @@ mod deletion;
 mod doubts;
 mod executions;
 mod forks;
+mod obstacles;
 mod openings;
 mod pace;
 mod remarks;
@@ -21,6 +22,7 @@ use self::doubts::Doubt;
 use self::executions::Execution;
 pub use self::executions::{GivenKey, Signature, Ticket};
 use self::forks::Forks;
+pub use self::obstacles::Obstacles;
 use self::openings::Openings;
 use self::pace::Pace;
 pub use self::pace::Release;
@@ -138,6 +140,7 @@ pub struct Workload {
     old_servers: u32,
     covered: BTreeSet<String>,
     pace: Pace,
+    obstacles: Obstacles,
     doubts: Vec<Doubt>,
     /// Those that the driver has reported in this round.
     executions: Vec<Execution>,
@@ -199,6 +202,7 @@ impl Workload {
             old_servers,
             covered,
             pace: Pace::default(),
+            obstacles: Obstacles::UNKNOWN,
             doubts: Vec::new(),
             executions: Vec::new(),
             forks: Forks::default(),
@@ -557,6 +561,10 @@ impl Workload {
         self.setup.deletes_at_end &= self.setup.calls > 0;
         self.has_lost_tenant |=
             self.seen.iter().any(|it| matches!(it, Seen::Sent(call) if call.is_set("all")));
+        if self.has_lost_tenant {
+            self.excuse("model-loses-tenant");
+        }
+
         self.erased_texts = self.erased_texts().map(str::to_owned).collect();
         self.doubts.clear();
         self.executions.clear();
@@ -637,14 +645,8 @@ impl Workload {
         let client = &self.clients[index];
         let Attempt { call, .. } = client.attempt.as_ref().expect("it was matched");
 
-        // A lost replica keeps its shard at an earlier release. No feature tells that a room can gain regions, or that a
-        // file has space for the change stream.
-        let may_stay_pending = client.is_early
-            || call.method == "changes"
-            || (call.method == "room_update" && call.gives("regions"));
-        // The peers of global rooms never answer.
-        let awaits_peers = name == "peers_awaited" && self.setup.lineage.has_forks();
-        if awaits_peers || (name == "upgrade_pending" && may_stay_pending) {
+        if let Some(exception) = self.lasting_refusal(call, name, client.is_early) {
+            self.excuse(exception);
             self.give_up_call(index, now);
             self.script.give_up_read();
             return;
@@ -658,7 +660,8 @@ impl Workload {
         // A full key table takes no key from the future, and an edge's clock may be minutes ahead.
         let is_ahead = name == "overloaded" && call.key_time() > Some(now / MILLISECOND + KEY_WAIT_MS);
         self.retry(index, now, !WITHOUT_EFFECT.contains(&name));
-        if is_ahead {
+        if is_ahead && self.obstacles.has_many_keys {
+            self.excuse("key-ahead");
             self.give_up_call(index, now);
         }
     }

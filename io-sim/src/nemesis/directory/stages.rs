@@ -24,6 +24,7 @@ const STAGE: Duration = Duration::from_millis(80);
 /// A time without the plan's faults.
 #[derive(Default)]
 pub(super) struct Lull {
+    began: Instant,
     until: Instant,
     /// What each disk gets back afterwards.
     disk_errors: Vec<(Place, DiskErrors)>,
@@ -168,7 +169,8 @@ impl World<'_> {
         // Crash points still strike.
         (0..self.hosts()).for_each(|host| self.wake_machine(host));
 
-        let lull = self.cluster.faults.lull.get_or_insert_default();
+        let lull =
+            self.cluster.faults.lull.get_or_insert_with(|| Lull { began: self.now, ..Lull::default() });
         lull.until = lull.until.max(self.now.after(time));
         for (place, process) in self.processes.iter_mut().enumerate() {
             if let Some(disk) = &mut process.disk {
@@ -197,6 +199,7 @@ impl World<'_> {
     pub(crate) fn resume_faults(&mut self) {
         let Some(lull) = self.cluster.faults.lull.take_if(|it| it.until < self.now) else { return };
         self.record(Record::Note("the faults resume".into()));
+        self.tally(Tally::Paused { ms: self.now.since(lull.began).as_millis() as u64 });
         self.network.set_calm(false);
         for (place, errors) in lull.disk_errors.into_iter().filter(|_| !self.healed) {
             self.processes[place].disk.as_mut().expect("it had errors").faults = Some(errors);

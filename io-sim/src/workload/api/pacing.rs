@@ -41,6 +41,8 @@ pub(super) struct Pacing {
     pub(super) judged: u32,
     /// In the model phase, the number of judged calls at which the next fault is due.
     next_fault: Option<u32>,
+    /// The model phase has had neither a recurring fault nor failing frames yet.
+    pub(super) awaits_first_fault: bool,
     is_calm: bool,
 }
 
@@ -76,6 +78,7 @@ impl World<'_> {
             api.spread_calls(ORDINARY_CALLS, Duration::ZERO);
             api.pacing.owed = api.calls_left();
             api.pacing.next_fault = Some(1);
+            api.pacing.awaits_first_fault = true;
             // Lost frames would delay the first call by a second.
             self.network.set_calm(true);
             self.users.left -= api.pacing.owed;
@@ -103,6 +106,7 @@ impl World<'_> {
             let judged = self.api().pacing.judged;
             let frames_fail = judged > 0 && self.random.chance(FRAMES_FAIL);
             self.network.set_calm(!frames_fail);
+            self.api().pacing.awaits_first_fault &= !frames_fail;
 
             self.run_until(self.now.after(POLL));
             if self.api().pacing.judged > judged {
@@ -119,6 +123,7 @@ impl World<'_> {
         let horizon = self.drawn.faulty_for / 4;
         let api = self.api();
         api.pacing.next_fault = None;
+        api.pacing.awaits_first_fault = false;
         api.spread_calls(0, horizon);
         api.postpone_deletion(false);
     }
@@ -141,6 +146,7 @@ impl World<'_> {
         }
 
         *next_fault = pacing.judged + self.random.below(FAULT_DISTANCE) as u32;
+        pacing.awaits_first_fault = false;
         false
     }
 
@@ -188,7 +194,9 @@ impl World<'_> {
     pub(super) fn follow_phases(&mut self) {
         let has_operations = self.operations_left() > 0;
         let has_agents = self.has_agents();
+        let is_in_lull = self.is_in_lull();
         let api = self.users.api.as_mut().expect("the run has the model");
+        api.workloads.iter_mut().for_each(|workload| workload.hold_calls(is_in_lull));
         api.workloads.iter_mut().for_each(|workload| workload.await_operations(has_operations));
         if has_agents && !has_operations && api.calls_left() < STAGE_CALLS + HEALED_LEAST {
             api.postpone_deletion(false);

@@ -3,7 +3,7 @@
 use tigerchat_core::chat::Chat;
 use tigerchat_core::types::{ShardId, TenantId};
 use tigerchat_core::wire::rooms::STRICT_RELEASE;
-use tigerchat_model::{Release, Remark, Table};
+use tigerchat_model::{Obstacles, Release, Remark, Table};
 
 use super::TENANTS;
 use crate::observe::tally::{Feature, Tally};
@@ -72,6 +72,21 @@ impl World<'_> {
         }
     }
 
+    /// Tells the model what may keep a temporary error from ending.
+    pub(super) fn report_obstacles(&mut self) {
+        let mut obstacles = Obstacles::NONE;
+        for (_, group) in self.groups.iter().filter(|(shard, _)| **shard >= SHARD) {
+            let chats = group.places.iter().filter_map(|place| self.replica(*place)).map(|it| it.machine());
+            let Some(chat) = chats.max_by_key(|chat| chat.commands()) else { continue };
+
+            obstacles.lowest_release = obstacles.lowest_release.min(chat.release());
+            obstacles.lacks_space |= chat.lacks_space_for_changes();
+            // A tenant's keys from the future count twice, and may fill three quarters of the table.
+            obstacles.has_many_keys |= 8 * (chat.usage().keys + ROWS_OF_TURN) >= 3 * chat.capacity().keys;
+        }
+        self.api().workloads.iter_mut().for_each(|workload| workload.note_obstacles(obstacles));
+    }
+
     /// Tells the model whether its shards have the rules that it describes. Edges announce the features once the directory
     /// is extended, but the rules begin with each shard's own upgrade.
     pub(super) fn report_rules(&mut self) -> Release {
@@ -123,7 +138,8 @@ impl World<'_> {
         self.api().pacing.judged += replies + refusals;
         self.users.operations += u64::from(replies + refusals);
         if replies > 0 {
-            self.tally(Tally::Judged { replies, during_faults: !self.healed });
+            let during_faults = !self.healed && !self.is_in_lull() && !self.api().pacing.awaits_first_fault;
+            self.tally(Tally::Judged { replies, during_faults });
         }
     }
 

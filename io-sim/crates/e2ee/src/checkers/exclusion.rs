@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use tigerchat_e2ee_core::crypto::{Crypto, Group as _};
-use tigerchat_e2ee_core::envelope::{Payload, digest, hex};
+use tigerchat_e2ee_core::envelope::{Payload, REVOKE, digest, hex};
 
 use super::{Ledger, Position, Verdict, number_of, require};
 use crate::backend::Log;
@@ -79,9 +79,10 @@ impl Ledger {
     }
 
     /// A fork may undo a revocation, and a device that is missing after one registers itself again.
-    fn excuses_revoked_reader(&self, theft: &Theft, draft: usize) -> bool {
+    fn excuses_revoked_reader(&self, theft: &Theft, draft: usize, is_kept: bool) -> bool {
         let forks = self.drafts[draft].position.as_ref().map_or(self.forks, |it| it.point.forks);
-        self.excuses((forks > theft.forks).then_some("revoked-device-after-fork"))
+        let exception = if is_kept { "kept-revocation-after-fork" } else { "revoked-device-after-fork" };
+        self.excuses((forks > theft.forks).then_some(exception))
     }
 }
 
@@ -89,6 +90,7 @@ impl Theft {
     /// The thief keeps every epoch that it can reach.
     fn check(&self, ledger: &Ledger, crypto: &mut impl Crypto, log: &Log) -> Verdict {
         let (mut groups, mut parts) = (self.store.groups(crypto), BTreeMap::<Vec<u8>, Vec<u8>>::new());
+        let mut has_revocation = false;
         for (seq, entry) in log {
             let (data, message) = (bytes(&entry["body"]["data"]), bytes(&entry["body"]["mls"]));
             if let Some(payload) =
@@ -102,6 +104,7 @@ impl Theft {
                     .find_map(|it| crypto.join_group(&payload.welcome, package(it)["private"].as_str()?));
                 groups.extend(followed.or(joined).map(|it| it.content));
             }
+            has_revocation |= data.first() == Some(&REVOKE) && hex(&data).contains(&self.owner);
             parts.insert(digest(&data).into(), data);
             let read = groups
                 .iter_mut()
@@ -109,7 +112,7 @@ impl Theft {
             let is_leak = match self.exclusion.zip(read) {
                 Some((Exclusion::Between(from, to), _)) => (from..to).contains(seq),
                 Some((Exclusion::FromDraft(first), draft)) => {
-                    draft >= first && !ledger.excuses_revoked_reader(self, draft)
+                    draft >= first && !ledger.excuses_revoked_reader(self, draft, has_revocation)
                 }
                 None => false,
             };

@@ -33,6 +33,7 @@ pub(super) struct Pace {
     /// The other calls are made at the rate that would use them up in this time, so they thin out if it takes longer.
     horizon: u64,
     last_round: u64,
+    holds_calls: bool,
     /// The last time at which there were faults.
     faulty_at: Option<u64>,
     pub(super) postpones_deletion: bool,
@@ -50,6 +51,12 @@ impl Workload {
     #[doc(hidden)]
     pub fn set_calls_left(&mut self, calls: u32) {
         self.setup.calls = calls;
+    }
+
+    /// Sets whether the ordinary calls wait, because the faults pause.
+    #[doc(hidden)]
+    pub fn hold_calls(&mut self, holds: bool) {
+        self.pace.holds_calls = holds;
     }
 
     /// Sets whether a deletion during the faults must still wait.
@@ -87,6 +94,9 @@ impl Workload {
     pub(super) fn take_turn(&mut self, now: u64) -> bool {
         if self.is_calm {
             return self.setup.calls > 0;
+        }
+        if self.pace.holds_calls {
+            return false;
         }
 
         let calls = u64::from(self.setup.calls.saturating_sub(self.pace.reserve));
