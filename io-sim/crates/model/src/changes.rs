@@ -66,6 +66,12 @@ impl<'a> Truth<'a> {
     }
 }
 
+/// The latest consumer with a call's cursor. Streams with different filters can end at the same cursor.
+fn continued_by<'a>(consumers: &'a [Consumer], call: &Call) -> Option<&'a Consumer> {
+    let at_cursor = consumers.iter().filter(|it| it.cursor == call.text("after"));
+    at_cursor.max_by_key(|it| (it.is_global == call.is_set("global"), it.prefix == call.text("prefix")))
+}
+
 /// Judges a page, and returns the consumer after it.
 pub(crate) fn judge(
     consumers: &[Consumer],
@@ -76,7 +82,7 @@ pub(crate) fn judge(
     let mut consumer = match call.text("after") {
         "" | "start" => Consumer::default(),
         "now" => Consumer::from_now(truth),
-        cursor => consumers.iter().rfind(|it| it.cursor == cursor).expect("it was chosen there").clone(),
+        _ => continued_by(consumers, call).expect("it was chosen there").clone(),
     };
     (consumer.cursor, consumer.prefix) = (page.text("cursor").into(), call.text("prefix").into());
     consumer.is_global = call.is_set("global");
