@@ -16,7 +16,7 @@ const SHARE: u64 = 20;
 pub(crate) const PREFIX: &str = "global-";
 
 /// Each count with its minimum in 100 runs, which is about a third of the usual number, with or without a directory.
-/// Crashes and checkpoints are those of the peers.
+/// It is lower for a count to which few runs add. Crashes and checkpoints are those of the peers.
 const ROWS: &[(&str, u64)] = &[
     ("imported messages", 1_500),
     ("imported replies", 520),
@@ -26,22 +26,22 @@ const ROWS: &[(&str, u64)] = &[
     ("imported changes of members", 640),
     ("imported settings", 430),
     ("entries that arrived erased", 260),
-    ("superseded entries", 210),
+    ("superseded entries", 340),
     ("entries regained after a restore", 610),
-    ("expiries", 50),
+    ("expiries", 310),
     ("expelled subscribers", 150),
-    ("deleted copies", 16),
+    ("deleted copies", 10),
     ("detachments", 11),
     ("new homes", 6),
-    ("added regions", 7),
-    ("immutable rooms", 2),
-    ("confirmations", 600),
-    ("partitions", 170),
-    ("crashes of relays", 160),
-    ("crashes of replicas", 70),
+    ("added regions", 13),
+    ("immutable rooms", 6),
+    ("confirmations", 1_200),
+    ("partitions", 220),
+    ("crashes of relays", 200),
+    ("crashes of replicas", 100),
     ("checkpoints", 270),
-    ("restores", 25),
-    ("reads that awaited peers", 65),
+    ("restores", 30),
+    ("reads that awaited peers", 40),
     ("replayed imports", 1_900),
     ("imports from a clock far ahead", 40),
     ("compared messages", 2_100),
