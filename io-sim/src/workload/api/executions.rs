@@ -225,7 +225,7 @@ impl World<'_> {
             let (header, payload) = FrameHeader::read_from_prefix(bytes).expect("a frame has a header");
             match (*command, *to) {
                 (Command::Request, Address::Replica { shard, .. }) if !is_replica => {
-                    self.api().note_request(shard, payload)
+                    self.api().note_request(shard, payload);
                 }
                 // The session may have ended in the same turn.
                 (Command::Reply, Address::Edge(edge)) if is_replica => {

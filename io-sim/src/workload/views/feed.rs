@@ -203,7 +203,7 @@ impl Follower {
             }
             Update::Marker { .. } if self.options.markers => self.awaits_marker = false,
             Update::Signal { user, body } if body.text() == Some(signal_body(&user, self.room)) => {
-                self.awaits_signal = false
+                self.awaits_signal = false;
             }
             _ => turn.violate(RESUME, format_args!("gets {update:?} with {:?}", self.options)),
         }

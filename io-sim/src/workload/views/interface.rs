@@ -138,7 +138,7 @@ impl App {
                 self.call(turn, method, params, |it| it.export(room, "west", Some("p")));
             }
             "import" => {
-                self.call(turn, method, json!({"room": room, "batch": "b"}), |it| it.import(room, "b"))
+                self.call(turn, method, json!({"room": room, "batch": "b"}), |it| it.import(room, "b"));
             }
             "confirm" => {
                 let params = json!({"room": room, "to": "west", "position": "p"});

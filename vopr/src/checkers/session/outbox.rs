@@ -81,7 +81,7 @@ impl Outbox {
                 message.has_lost_key |= lacks_key;
             }
             SessionEvent::ForgottenWithoutEpoch { body } => {
-                _ = self.forgotten_without_epoch.insert(body.clone())
+                _ = self.forgotten_without_epoch.insert(body.clone());
             }
             SessionEvent::Resolved { body, outcome } => return self.resolved(body, *outcome),
             SessionEvent::Audited { room, bodies } => return self.audited(room, bodies),
