@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use tigerchat_client_sim::json::Hex;
 use tigerchat_client_sim::{
-    Discontinuity, Entry, Error, ErrorCode, Failure, Pending, Position, Start, SubscribeOptions,
+    Discontinuity, Entry, EntryKind, Error, ErrorCode, Failure, Pending, Position, Start, SubscribeOptions,
     Subscription, Update,
 };
 use tigerchat_core::wire::chat::KIND_MESSAGE;
@@ -126,7 +126,7 @@ impl Follower {
         matches!(self.source, Source::Ended)
     }
 
-    /// A thread has gaps, so only the audit judges its copy.
+    /// A thread has gaps, so only the audit finds what its copy lacks.
     fn report(&self, turn: &mut Turn<'_, '_>, step: Feed) {
         if self.options.thread.is_none() {
             turn.report(SessionEvent::Feed { user: self.reader, room: self.room.into(), step });
@@ -224,6 +224,13 @@ impl Follower {
             );
         }
 
+        if let Some(thread) = self.options.thread.filter(|thread| !concerns(*thread, entry)) {
+            turn.violate(
+                RESUME,
+                format_args!("gets entry {} of {} in thread {thread}", entry.seq, self.room),
+            );
+        }
+
         self.copy.insert(entry.seq, entry.chain);
         self.report(
             turn,
@@ -312,5 +319,13 @@ impl Follower {
             ));
         }
         Ok(())
+    }
+}
+
+/// Whether a subscription to a thread may yield an entry.
+fn concerns(thread: u64, entry: &Entry) -> bool {
+    match entry.kind {
+        EntryKind::Message => entry.parent == Some(thread),
+        _ => entry.parent.max(entry.erased_seq()) >= Some(thread),
     }
 }

@@ -18,11 +18,13 @@ pub(super) struct InboxNews {
     pushes: BTreeMap<String, Value>,
     /// A page has arrived that is not partial.
     has_page: bool,
+    has_partial_page: bool,
 }
 
 impl InboxNews {
     pub(super) fn on_frame(&mut self, frame: &Value) {
         self.has_page |= frame.get("rooms").is_some_and(|page| page["partial"] != true);
+        self.has_partial_page |= frame["rooms"]["partial"] == true;
         if let Some(state) = frame["push"].get("room_changed") {
             self.pushes.insert(text(&frame["push"]["room"]).into(), state.clone());
         }
@@ -89,9 +91,28 @@ impl InboxScreen {
             }
         }
 
+        if let Some(before) = before.filter(|_| !news.has_page && !news.has_partial_page) {
+            self.check_totals(before)?;
+        }
+
         let has_shrunk = before.is_some_and(|before| self.shown.rooms.len() < before.rooms.len());
         if has_shrunk && self.page_size >= ROOMS.len() && !news.has_page && news.pushes.is_empty() {
             return Err(format!("the inbox drops a room without cause, and is {:?}", self.shown));
+        }
+        Ok(())
+    }
+
+    /// Between two listings, the totals change exactly as the listed rooms do. The next listing would hide a mistake.
+    fn check_totals(&self, before: &InboxValue) -> Result<(), String> {
+        let unlisted = unlisted_counts(before);
+        if self.shown.status == ViewStatus::Ready
+            && unlisted.is_some()
+            && unlisted != unlisted_counts(&self.shown)
+        {
+            return Err(format!(
+                "the inbox's totals do not follow its rooms from {before:?} to {:?}",
+                self.shown
+            ));
         }
         Ok(())
     }
@@ -130,6 +151,15 @@ impl InboxScreen {
         }
         same("the inbox's summary", &shown, &listed)
     }
+}
+
+/// The unread messages and the mentions that the totals have beyond the listed rooms. `None` if the rooms have more,
+/// which is possible when they are from pages of different times.
+fn unlisted_counts(inbox: &InboxValue) -> Option<[u64; 2]> {
+    let counted = || inbox.rooms.iter().map(|it| it.membership).filter(|it| !it.silenced);
+    let unread = inbox.unread.checked_sub(counted().map(|it| it.unread).sum())?;
+    let mentions = inbox.mentions.checked_sub(counted().map(|it| it.mentions).sum())?;
+    Some([unread, mentions])
 }
 
 /// Compares [`Client::inbox`], which has at least the rooms with unread messages.

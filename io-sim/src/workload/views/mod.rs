@@ -9,6 +9,7 @@ mod calls;
 mod conduct;
 mod device;
 mod feed;
+mod focus;
 mod forks;
 mod inbox;
 mod interface;
@@ -32,6 +33,7 @@ use tigerchat_core::types::{FIRST_RELEASE, Instant, TenantId};
 
 use self::app::App;
 use self::device::Device;
+use self::focus::Focus;
 use self::rooms::Rooms;
 use self::turn::{Scene, Turn};
 use crate::faults::recipe::Recipe;
@@ -75,6 +77,8 @@ enum Stage {
     Faults,
     /// This many steps, under the faults of the proxies only.
     Steps(u32),
+    /// The rounds of a [`Focus`].
+    Focus,
     /// Every command gets its outcome.
     Drain,
     /// Every view is compared with the servers' answers.
@@ -83,13 +87,23 @@ enum Stage {
 }
 
 /// The first audit finds what the faults have left, before further steps can repair it.
-const SCRIPT: [Stage; 7] =
-    [Stage::Faults, Stage::Drain, Stage::Audit, Stage::Steps(70), Stage::Drain, Stage::Audit, Stage::Close];
+const SCRIPT: [Stage; 9] = [
+    Stage::Faults,
+    Stage::Drain,
+    Stage::Audit,
+    Stage::Steps(70),
+    Stage::Drain,
+    Stage::Audit,
+    Stage::Focus,
+    Stage::Audit,
+    Stage::Close,
+];
 
 pub(crate) struct Views {
     scene: Scene,
     /// The backend comes first.
     apps: Vec<App>,
+    focus: Focus,
     /// The position in the [`SCRIPT`].
     stage: usize,
     stalls_at: Option<Instant>,
@@ -130,6 +144,7 @@ impl Views {
         users.views = Some(Box::new(Self {
             scene: Scene::new(random),
             apps,
+            focus: Focus::new(&mut Random::new(seed, "views", 1)),
             stage: 0,
             stalls_at: None,
             steps_left: FIRST_STEPS,
@@ -159,9 +174,8 @@ impl Views {
         let has_ended = match SCRIPT[self.stage] {
             Stage::Faults => world.healed,
             Stage::Steps(_) => self.steps_left == 0,
-            Stage::Drain | Stage::Audit | Stage::Close => {
-                self.apps.iter().all(|app| app.waits_for().is_none())
-            }
+            Stage::Focus => self.focus.is_over() && self.are_idle(),
+            Stage::Drain | Stage::Audit | Stage::Close => self.are_idle(),
         };
         if has_ended {
             self.begin_next_stage(world);
@@ -173,9 +187,25 @@ impl Views {
         let pause = match SCRIPT.get(self.stage) {
             None => return,
             Some(Stage::Faults | Stage::Steps(_)) => self.step(world),
+            Some(Stage::Focus) if !self.focus.is_over() && self.are_idle() => {
+                self.play_round(world);
+                POLL
+            }
             Some(_) => POLL,
         };
         world.set_socket_timer(user, world.now.after(pause));
+    }
+
+    fn are_idle(&self) -> bool {
+        self.apps.iter().all(|app| app.waits_for().is_none())
+    }
+
+    fn play_round(&mut self, world: &mut World<'_>) {
+        for app in &mut self.apps {
+            let turn = &mut Turn { world, scene: &mut self.scene, name: app.name };
+            app.act(turn, |app, turn| self.focus.step(app, turn));
+        }
+        self.focus.end_round();
     }
 
     fn on_stall(&mut self, world: &mut World<'_>) {
@@ -209,6 +239,7 @@ impl Views {
                 }
             }
             Stage::Faults | Stage::Drain => self.for_each_app(world, App::prepare_for_audit),
+            Stage::Focus => {}
             Stage::Audit => self.for_each_app(world, App::begin_audit),
             Stage::Close => self.for_each_app(world, App::close),
         }

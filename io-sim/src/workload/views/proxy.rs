@@ -155,6 +155,18 @@ impl Proxy {
         self.link.inputs.push_back(Input::Closed(Cause::Transport("cut".into())));
     }
 
+    /// Ends the connection, and lets no other begin until [`Self::go_online`].
+    pub(super) fn go_offline(&mut self) {
+        self.offline_until = Instant(u64::MAX);
+        if self.link.is_open {
+            self.cut();
+        }
+    }
+
+    pub(super) fn go_online(&mut self) {
+        self.offline_until = Instant(0);
+    }
+
     /// Ends the connection in one of the ways after which a client must connect again.
     pub(super) fn disturb(&mut self, turn: &mut Turn<'_, '_>) {
         let input = match turn.scene.random.below(20) {

@@ -28,12 +28,12 @@ const SCREENS_MAX: usize = 3;
 pub(super) const HUGE_BODY: usize = 70_000;
 
 /// One of the newest entries of a room that `fits`.
-fn recent(turn: &mut Turn<'_, '_>, room: &str, fits: impl Fn(&Entry) -> bool) -> Option<Entry> {
+pub(super) fn recent(turn: &mut Turn<'_, '_>, room: &str, fits: impl Fn(&Entry) -> bool) -> Option<Entry> {
     let depth = turn.pick(&[1, 1, 2, 3, 5, 9]);
     turn.scene.rooms.entries(room).iter().rev().filter(|it| fits(it)).take(depth).last().cloned()
 }
 
-fn is_message(entry: &Entry) -> bool {
+pub(super) fn is_message(entry: &Entry) -> bool {
     entry.kind == KIND_MESSAGE
 }
 
@@ -45,7 +45,13 @@ fn some_thread(turn: &mut Turn<'_, '_>, room: &str) -> Option<u64> {
 
 impl App {
     /// Follows a write. If the outbox has taken it, it must be stored with these fields.
-    fn track(&mut self, turn: &mut Turn<'_, '_>, room: &str, mut fields: Value, write: Pending<Receipt>) {
+    pub(super) fn track(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        room: &str,
+        mut fields: Value,
+        write: Pending<Receipt>,
+    ) {
         fields["room"] = json!(room);
         self.device.store.expected.extend(write.ticket().map(|_| fields));
         self.calls.add_write(turn, &self.device, write);

@@ -82,7 +82,7 @@ impl TimelineScreen {
     pub(super) fn load(&mut self, turn: &mut Turn<'_, '_>, side: Side) {
         turn.note(format_args!("loads {side:?} messages into {}", self.describe()));
         let outcome = if side == Side::Older { self.view.load_older() } else { self.view.load_newer() };
-        self.loads.push(Load { outcome, before: turn.scene.is_at_rest.then(|| self.shown.clone()) });
+        self.loads.push(Load { outcome, before: None });
         self.has_scrolled = true;
     }
 
@@ -280,6 +280,7 @@ impl TimelineScreen {
         while let Some(side) = self.tour.pop() {
             if if side == Side::Older { self.shown.has_older } else { self.shown.has_newer } {
                 self.load(turn, side);
+                self.loads.last_mut().expect("it has begun").before = Some(self.shown.clone());
                 return true;
             }
         }
