@@ -22,6 +22,7 @@ impl<S: Suite> Scenario<S> {
         match self.below(100) {
             16..22 if self.has_older_stores => self.put_back_store(network, at),
             0..16 if self.is_hostile => self.attack()?,
+            49..52 if !self.is_changing_members => self.change_rights(&user),
             0..52 => self.send(at, 0, false),
             52..62 => {
                 let messages = self.hosts[at].store.texts.values().filter(|it| it.seq == it.message);
@@ -39,7 +40,7 @@ impl<S: Suite> Scenario<S> {
                 let seq = self.pick(recent.map(|(seq, _)| *seq).collect())?;
                 self.backend.write(None, "erase", json!({"seq": seq}));
             }
-            69..74 if !self.is_changing_members => self.change_member(user),
+            69..74 if !self.is_changing_members => self.change_member(&user),
             74..80 => self.hosts[at].crash(network, until),
             80..83 => self.hosts[at].link.close(network, until),
             83..87 => self.hosts[at]
@@ -69,7 +70,11 @@ impl<S: Suite> Scenario<S> {
 
     pub(crate) fn add_host(&mut self, user: &str, mut options: Options) {
         (options.part_bytes, options.approval) = (Some(S::PART_BYTES), self.below(4) == 0);
-        self.hosts.push(Host::new(user, options, self.ledger.forks));
+        let mut host = Host::new(user, options, self.ledger.forks);
+        // The first devices may be ready before the room exists, and a fork may have lost the room or the member.
+        let is_added_later = self.hosts.len() >= USERS.len();
+        host.must_announce = is_added_later && self.ledger.forks == 0 && self.members.contains_key(user);
+        self.hosts.push(host);
     }
 
     pub(crate) fn send(&mut self, at: usize, parent: u64, is_edit: bool) {
@@ -79,16 +84,6 @@ impl<S: Suite> Scenario<S> {
         );
         self.command(at, Command::Send(draft));
         self.count("drafts");
-    }
-
-    fn change_member(&mut self, user: String) {
-        self.is_changing_members = true;
-        if let Some(absent) = self.users.iter().find(|it| !self.members.contains_key(*it)) {
-            return self.backend.write(None, "member_set", json!({"user": absent}));
-        }
-        self.members.remove(&user);
-        self.hosts.iter().filter(|it| it.user == user).for_each(|it| self.ledger.steal(&user, &it.store));
-        self.backend.write(None, "member_remove", json!({"user": user}));
     }
 
     /// Backs up a store, restores one that was backed up, or takes its groups away.

@@ -45,6 +45,10 @@ impl Store {
         key.map(|it| self.json(it)).unwrap_or_default()
     }
 
+    pub(crate) fn has_joined_group(&self) -> bool {
+        matches!(self.room_state()["standing"].as_str(), Some("Current" | "Stale"))
+    }
+
     pub(crate) fn json(&self, key: &str) -> Value {
         self.records.get(key).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
     }
@@ -66,6 +70,8 @@ pub(crate) struct Host<C: Crypto> {
     /// The commands without an outcome. They are repeated after a crash, as by another tab.
     pub(crate) commands: BTreeMap<String, Command>,
     pub(crate) is_ready: bool,
+    /// Its user has been a member since it was added, and it has neither sent a handshake nor been in the group.
+    pub(crate) must_announce: bool,
     /// It must read the drafts from this number on.
     pub(crate) reads_from: usize,
     pub(crate) absences: Absences,
@@ -89,6 +95,7 @@ impl<C: Crypto> Host<C> {
             device: None,
             commands: [(String::new(), Command::Describe)].into(),
             is_ready: false,
+            must_announce: false,
             reads_from: usize::MAX,
             absences: Absences::after_forks(forks),
             was_restored: false,
@@ -188,6 +195,7 @@ impl<C: Crypto> Host<C> {
     }
 
     pub(crate) fn call(&mut self, network: &mut dyn Network, call: &Call) {
+        self.must_announce &= call.method != "handshake";
         self.in_flight.insert(call.id);
         self.link.send(network, &json!({"id": call.id, call.method: call.params}));
     }

@@ -12,6 +12,7 @@ mod checkers;
 mod host;
 mod hostile;
 mod link;
+mod members;
 mod model;
 mod pace;
 mod scenario;

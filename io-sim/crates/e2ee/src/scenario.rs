@@ -1,6 +1,6 @@
 //! The course of a scenario: random actions, and then a calm round in which every device writes to every other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use rand_chacha::ChaCha8Rng;
@@ -10,7 +10,7 @@ use tigerchat_e2ee_core::crypto::Crypto;
 use tigerchat_e2ee_core::{Cause, Command, Event, Failure, Options, Output, Write};
 
 use crate::backend::{Backend, Log, Written};
-use crate::checkers::{Exclusion, Ledger, Verdict, integrity};
+use crate::checkers::{Exclusion, Ledger, Verdict, delivery, integrity};
 use crate::host::Host;
 use crate::link::{Network, number};
 use crate::pace::Pace;
@@ -58,6 +58,9 @@ pub struct Scenario<S: Suite> {
     /// The number of the first draft that each member must read.
     pub(crate) members: BTreeMap<String, usize>,
     pub(crate) is_changing_members: bool,
+    pub(crate) user_with_other_rights: Option<String>,
+    /// For each user, the errors that their bans, mutes and roles may cause.
+    pub(crate) expected_refusals: BTreeMap<String, BTreeSet<&'static str>>,
     pub(crate) recovery_keys: BTreeMap<String, String>,
     pub(crate) is_hostile: bool,
     pub(crate) has_older_stores: bool,
@@ -93,6 +96,8 @@ impl<S: Suite> Scenario<S> {
             backend: Backend::default(),
             ledger: Ledger::default(),
             is_changing_members: false,
+            user_with_other_rights: None,
+            expected_refusals: BTreeMap::new(),
             recovery_keys: BTreeMap::new(),
             is_hostile: seed % 2 == 1,
             has_older_stores: false,
@@ -151,7 +156,7 @@ impl<S: Suite> Scenario<S> {
         } else if self.actions_left == 0 {
             (self.phase, self.due) = (Phase::Healing, now + CALM_PHASE_MS);
             self.backend.write(None, "room_update", json!({"retain_bytes": 0}));
-            self.users.iter().for_each(|user| self.backend.write(None, "member_set", json!({"user": user})));
+            self.users.clone().iter().for_each(|user| self.admit(user));
         } else if now >= self.due && !self.pace.holds_back(self.actions_left) {
             self.actions_left -= 1;
             self.due = now + self.below(ACTION_MS) + self.pace.delay(self.actions_left, ACTION_MS / 2);
@@ -231,8 +236,15 @@ impl<S: Suite> Scenario<S> {
 
     /// The host may crash before or after it has stored the writes.
     fn on_output(&mut self, network: &mut dyn Network, at: usize, output: Output) -> Verdict {
-        // A device registers only once, in few steps.
-        let odds = if self.hosts[at].is_ready { 60 } else { 8 };
+        // A device registers only once, in few steps. That record also has the announcements that the device owes.
+        let is_registration = |it: &Write| matches!(it, Write::Put { key, .. } if key == "registration");
+        let odds = if output.writes.iter().any(is_registration) {
+            3
+        } else if self.hosts[at].is_ready {
+            60
+        } else {
+            8
+        };
         let crashes = self.phase == Phase::Actions && !output.writes.is_empty() && self.below(odds) == 0;
         if !crashes || self.below(2) == 0 {
             self.hosts[at].has_stopped = output.events.iter().any(|it| matches!(it, Event::Stopped { .. }));
@@ -244,6 +256,9 @@ impl<S: Suite> Scenario<S> {
                 }
                 self.hosts[at].store.apply(write);
             }
+
+            let host = &mut self.hosts[at];
+            host.must_announce = host.must_announce && !host.store.has_joined_group();
         }
         if crashes {
             self.count("crashes of devices");
@@ -290,6 +305,7 @@ impl<S: Suite> Scenario<S> {
         let (host, next) = (&mut self.hosts[at], self.ledger.drafts.len());
         match (host.commands.remove(id), outcome) {
             (Some(Command::Describe), Ok(description)) => {
+                delivery::check_ready(host)?;
                 (host.is_ready, host.reads_from) = (self.phase <= Phase::Healing, next);
                 self.recovery_keys.insert(
                     host.user.clone(),
@@ -320,9 +336,11 @@ impl<S: Suite> Scenario<S> {
             (Some(command), Err(error)) if !host.is_revoked => {
                 let is_of_race = ["not_member", "parent_unknown", "message_erased", "position_gone"]
                     .contains(&&*error.name);
+                let is_of_rights =
+                    self.expected_refusals.get(&host.user).is_some_and(|it| it.contains(&*error.name));
                 let is_of_fork = self.ledger.forks > 0 && names_what_is_lost(&command, &error);
                 integrity::check_progress(
-                    self.phase <= Phase::Healing && (is_of_race || is_of_fork),
+                    self.phase <= Phase::Healing && (is_of_race || is_of_rights || is_of_fork),
                     || format!("{command:?} has failed: {error}"),
                 )?;
             }
@@ -333,7 +351,14 @@ impl<S: Suite> Scenario<S> {
 
     fn on_written(&mut self, written: &Written) {
         let Written { command: write, reply, was_repeated } = written;
-        if let Some(user) = write["member_set"]["user"].as_str() {
+        let role = write["member_set"]["role"].as_str();
+        let removal = if role == Some("banned") { "member_set" } else { "member_remove" };
+
+        if let Some(user) = write[removal]["user"].as_str() {
+            self.is_changing_members = false;
+            self.ledger.on_removal(user, &reply[removal]);
+            self.count("removals");
+        } else if let Some(user) = role.and(write["member_set"]["user"].as_str()) {
             self.is_changing_members = false;
             // A fork has undone the user's return, or the operator has repeated a lost removal.
             if self.ledger.forks > 0 && (*was_repeated || reply["member_set"]["duplicate"] != true) {
@@ -341,10 +366,6 @@ impl<S: Suite> Scenario<S> {
             }
             self.members.entry(user.into()).or_insert(self.ledger.drafts.len());
             self.ledger.readmit(user, number(&reply["member_set"]["seq"]));
-        } else if let Some(user) = write["member_remove"]["user"].as_str() {
-            self.is_changing_members = false;
-            self.ledger.on_removal(user, &reply["member_remove"]);
-            self.count("removals");
         } else if write["erase"].is_object() {
             self.ledger.on_erasure(number(&write["erase"]["seq"]));
         } else if write["as"].is_string() && reply["error"].is_null() {
@@ -402,6 +423,7 @@ impl<S: Suite> Scenario<S> {
         self.ledger.forks += 1;
         for host in &mut self.hosts {
             host.absences.on_fork();
+            host.must_announce = false;
             self.ledger.on_interrupted(host.commands.values());
         }
 

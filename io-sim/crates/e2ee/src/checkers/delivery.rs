@@ -11,6 +11,14 @@ use crate::host::Host;
 
 const NAME: &str = "encrypted-delivery";
 
+/// The application may exit once its device is ready, and senders notice a new device only at a fence.
+pub(crate) fn check_ready(host: &Host<impl Crypto>) -> Verdict {
+    require(NAME, !host.must_announce, || {
+        let state = host.store.room_state();
+        format!("the device {} of {} is ready before its room knows of it: {state}", host.id, host.user)
+    })
+}
+
 impl Ledger {
     pub(super) fn check_once(&self, host: &Host<impl Crypto>, text: &Text) -> Verdict {
         let twin = host

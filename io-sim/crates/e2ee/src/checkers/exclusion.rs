@@ -49,7 +49,7 @@ impl Ledger {
             .for_each(|it| it.exclusion = Some(exclusion));
     }
 
-    /// Takes the result of `member_remove`, which is null if it was refused.
+    /// Takes the result of a removal or a ban, which is null if it was refused.
     pub(crate) fn on_removal(&mut self, user: &str, result: &Value) {
         if result.is_null() {
             return;

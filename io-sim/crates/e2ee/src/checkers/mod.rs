@@ -1,7 +1,7 @@
 //! What the checkers remember, and when each runs.
 
 mod agreement;
-mod delivery;
+pub(crate) mod delivery;
 mod exclusion;
 mod fences;
 pub(crate) mod integrity;
