@@ -40,6 +40,9 @@ pub struct Entry {
     pub is_superseded: bool,
     /// `None` if it is erased.
     pub body: Option<String>,
+    /// The view of the op that has added it to this copy, if that op is known and of shard release 4 or later.
+    #[doc(hidden)]
+    pub view: Option<u64>,
 }
 
 /// What a region answers about a room at the end.

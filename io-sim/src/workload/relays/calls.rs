@@ -15,7 +15,7 @@ pub(super) const ROOMS: [&str; 2] = ["world", "team"];
 /// Writes aim at the newest entries, so that regions often choose the same.
 const RECENT: usize = 4;
 /// A fraction of what a run writes to a room.
-const RETAINED_BYTES: &str = "1500";
+pub(super) const RETAINED_BYTES: &str = "1500";
 
 #[derive(Debug)]
 pub(super) struct Room {
@@ -231,7 +231,7 @@ impl Relays {
     }
 
     /// The sequence and the author of an entry of this kind in a region's copy.
-    fn target(&mut self, region: usize, room: &str, kind: u64) -> Option<(String, &'static str)> {
+    pub(super) fn target(&mut self, region: usize, room: &str, kind: u64) -> Option<(String, &'static str)> {
         let reach = *self.random.pick(&[1, RECENT, RECENT, 4 * RECENT]);
         let copies = self.copies(region).clone();
         let copies = copies.borrow();
@@ -252,7 +252,7 @@ impl Relays {
     }
 
     /// A unique mark, for which the disks are searched after its erasure.
-    fn text(&mut self, prefix: &str) -> String {
+    pub(super) fn text(&mut self, prefix: &str) -> String {
         self.texts += 1;
         format!("{prefix}{}-{:06}.", TENANT.0, self.texts)
     }

@@ -51,14 +51,19 @@ impl Relays {
 
     /// Sends a command once, if the client is connected.
     pub(super) fn call(&mut self, id: ClientId, method: &'static str, request: Value) {
+        self.call_as(id, (method == "room_info").then_some(MENTIONED), method, request);
+    }
+
+    /// Only the operator can act as a user.
+    pub(super) fn call_as(&mut self, id: ClientId, user: Option<&str>, method: &'static str, request: Value) {
         let sent_at = self.now;
         let client = self.client(id);
         let Some(pipe) = client.pipe.filter(|_| client.last_id > 0) else { return };
 
         client.last_id += 1;
         let mut frame = json!({"id": client.last_id, method: request});
-        if method == "room_info" {
-            frame["as"] = MENTIONED.into();
+        if let Some(user) = user {
+            frame["as"] = user.into();
         }
         client.calls.insert(client.last_id, Call { method, request, sent_at });
         self.send(pipe, Some(frame.to_string()));

@@ -60,6 +60,15 @@ pub(super) struct RoomCopy {
     pub(super) entries: Vec<Entry>,
 }
 
+/// The last op that a replica has executed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ExecutedOp {
+    pub(super) op: u64,
+    pub(super) release: u32,
+    /// The view in which it was proposed, if the replica's log has it.
+    pub(super) view: Option<u64>,
+}
+
 impl Copies {
     pub(super) fn new() -> Self {
         let rooms = ROOMS.map(|name| TrackedRoom { name, histories: vec![RoomHistory::new(SHARD, 0)] });
@@ -179,12 +188,19 @@ impl RoomHistory {
         &mut self,
         name: &str,
         chat: &Chat,
-        op: u64,
-        release: u32,
+        ExecutedOp { op, release, view }: ExecutedOp,
         blocks: &mut dyn Blocks,
     ) -> Vec<GlobalEvent> {
         // A replica that replays its log may lack a block. A later turn then has the same changes.
         let Some(mut changes) = self.changes(name, chat, blocks) else { return Vec::new() };
+        if op == self.op + 1 && self.release > FIRST_GLOBAL_RELEASE {
+            for change in &mut changes {
+                if let GlobalEvent::Appended { entry, .. } = change {
+                    entry.view = view;
+                }
+            }
+        }
+
         self.op = op;
         self.release = release;
 
@@ -273,6 +289,7 @@ fn compare(
         parent: message.parent,
         is_superseded,
         body: body.map(|it| str::from_utf8(it).expect("it is JSON").into()),
+        view: None,
     };
     Some(if known.is_some() {
         GlobalEvent::Rewritten { room, entry }

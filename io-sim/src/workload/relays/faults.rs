@@ -74,7 +74,13 @@ impl Relays {
                     self.record(region, GlobalEvent::BackedUp);
                 }
             }
-            Step::Restore(region) => self.restore(region),
+            Step::Restore { peer, from_newest } => self.restore(peer, from_newest),
+            Step::CutOff { region, lasting } => self.isolate(region, self.now.after(lasting)),
+            Step::Erasures(region) => self.erase_some(region),
+            Step::BeginExpiry => self.begin_expiry(),
+            Step::EndExpiry => self.end_expiry(),
+            Step::Read(region) => self.read_first_room(region),
+            Step::Visitor => self.pass_visitor(),
             Step::Isolation { offset, lasting } => {
                 self.isolate((self.rooms[0].home + offset) % REGIONS.len(), self.now.after(lasting));
             }
@@ -111,9 +117,9 @@ impl Relays {
         }
     }
 
-    fn restore(&mut self, region: usize) {
+    fn restore(&mut self, region: usize, from_newest: bool) {
         let Some(peer) = self.peers.get_mut(&region).filter(|it| !it.backups.is_empty()) else { return };
-        let backup = self.random.index(peer.backups.len());
+        let backup = if from_newest { peer.backups.len() - 1 } else { self.random.index(peer.backups.len()) };
         self.retired.push(peer.restore(backup, self.now, &mut self.random));
 
         self.close_connections_to(region);

@@ -13,6 +13,7 @@ mod links;
 mod peer;
 pub(crate) mod region;
 mod repair;
+mod scenes;
 mod schedule;
 mod wan;
 
@@ -97,6 +98,8 @@ pub(crate) struct Relays {
     changes: u64,
     /// The number of texts that users have written.
     texts: u32,
+    /// The number of users who have passed through a room.
+    visitors: u32,
     /// What the run gets at the end of this tick.
     events: Vec<ClientEvent>,
     /// The peers that have ended in this tick.
@@ -190,6 +193,7 @@ impl Relays {
             repair: Repair::default(),
             changes: 0,
             texts: 0,
+            visitors: 0,
             events: Vec::new(),
             retired: Vec::new(),
         };

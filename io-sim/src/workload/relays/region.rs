@@ -11,7 +11,7 @@ use tigerchat_core::machine::Machine as _;
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::shard::map::bucket_of;
 
-use super::copies::Copies;
+use super::copies::{Copies, ExecutedOp};
 use super::{OWN, TENANT};
 use crate::observe::global::{GlobalEvent, REGIONS};
 use crate::observe::history::What;
@@ -83,7 +83,9 @@ impl World<'_> {
             }
 
             let mut blocks = AllBlocks { forest: chat.forest(), disks: &mut self.blocks_of(shard) };
-            let changes = history.inspect(room.name, chat, info.commit, info.release, &mut blocks);
+            let view = replica.committed(info.commit).map(|(header, _)| header.view.get());
+            let executed = ExecutedOp { op: info.commit, release: info.release, view };
+            let changes = history.inspect(room.name, chat, executed, &mut blocks);
             events.extend(changes.into_iter().map(|event| room.attribute(number, event)));
         }
     }

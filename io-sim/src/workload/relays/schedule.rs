@@ -25,6 +25,12 @@ const OPERATION: Duration = Duration::from_secs(3);
 const LATE_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The share of runs with the steps of [`rival_rooms`].
 const WITH_RIVAL_ROOMS: Ppm = 80_000;
+/// Of the runs that restore a peer, the share with the steps of [`unreachable_erasures`] and [`expired_erasures`].
+const WITH_LOST_ERASURES: Ppm = 550_000;
+/// The time for which a restored copy is read, and the number of reads.
+const READ_FOR: Duration = Duration::from_millis(1_500);
+const READS: u32 = 6;
+const VISITORS: usize = 4;
 /// Long enough for the clients to log in.
 const LOGIN: Duration = Duration::from_millis(30);
 
@@ -35,7 +41,21 @@ pub(super) enum Step {
     RelayCrash,
     /// Of a peer. The run's own cluster is restored by its operator.
     BackUp(usize),
-    Restore(usize),
+    Restore {
+        peer: usize,
+        from_newest: bool,
+    },
+    CutOff {
+        region: usize,
+        lasting: Duration,
+    },
+    /// In this region's copy of the first room.
+    Erasures(usize),
+    Read(usize),
+    /// Of the first room's entries.
+    BeginExpiry,
+    EndExpiry,
+    Visitor,
     /// Cuts off the region that follows the first room's home by `offset`.
     Isolation {
         offset: usize,
@@ -76,12 +96,55 @@ fn rival_rooms(deleted_at: Duration) -> [(Duration, Step); 5] {
     ]
 }
 
+fn some_peer(random: &mut Random) -> usize {
+    OWN + 1 + random.index(REGIONS.len() - 1)
+}
+
+fn restore_and_read(peer: usize, at: Duration) -> impl Iterator<Item = (Duration, Step)> {
+    let reads = (1..=READS).map(move |read| (at + READ_FOR * read / READS, Step::Read(peer)));
+    reads.chain([(at, Step::Restore { peer, from_newest: true })])
+}
+
+/// A restored peer catches up with one region, while only the other has some erasures.
+fn unreachable_erasures(at: Duration, random: &mut Random) -> Vec<(Duration, Step)> {
+    let peer = some_peer(random);
+    let region = (peer + 1 + random.index(2)) % REGIONS.len();
+    let erasing = Duration::from_millis(150);
+
+    let mut steps = vec![
+        (at, Step::BackUp(peer)),
+        (at, Step::CutOff { region, lasting: READ_FOR }),
+        (at, Step::Erasures(region)),
+    ];
+    steps.extend(restore_and_read(peer, at + erasing));
+    steps
+}
+
+/// A peer is restored to a time before erasures that have expired everywhere. Retention has ended by then, so the restored
+/// text does not expire.
+fn expired_erasures(at: Duration, random: &mut Random) -> Vec<(Duration, Step)> {
+    let peer = some_peer(random);
+    let after = |ms| at + Duration::from_millis(ms);
+
+    // Retention waits for the relays, which report about once a second.
+    let mut steps = vec![
+        (at, Step::BackUp(peer)),
+        (at, Step::Erasures(peer)),
+        (after(400), Step::BeginExpiry),
+        (after(2_200), Step::Calls),
+        (after(2_500), Step::EndExpiry),
+    ];
+    steps.extend(restore_and_read(peer, after(2_900)));
+    steps
+}
+
 impl Schedule {
     pub(super) fn sample(drawn: &Drawn, mix: &Mix, random: &mut Random) -> Self {
         let fault_time = drawn.faulty_for + OPERATION * mix.operations.len() as u32;
         let span = fault_time.saturating_sub(STARTUP).max(SPAN_MIN);
 
         let mut kinds = vec![Step::Calls; BURSTS];
+        kinds.extend([Step::Visitor; VISITORS]);
         kinds.extend(vec![Step::Partition; random.index(8)]);
         kinds.extend(vec![Step::RelayCrash; random.index(8)]);
 
@@ -97,13 +160,22 @@ impl Schedule {
         let keeps_copies = !steps.iter().any(|(_, it)| matches!(it, Step::Death { .. } | Step::Deletion));
 
         let restores = *random.pick(&[0, 0, 1, 1, 2]);
-        for _ in 0..restores {
-            let peer = OWN + 1 + random.index(REGIONS.len() - 1);
+        let loses_erasures = restores > 0 && random.chance(WITH_LOST_ERASURES);
+        if loses_erasures {
+            let at = random.duration(&(span / 3..=span * 2 / 3));
+            steps.extend(unreachable_erasures(at, random));
+            // Release 3 forgets the erasures that expire.
+            if drawn.rolling.is_none() {
+                steps.extend(expired_erasures(at + READ_FOR, random));
+            }
+        }
+        for _ in u32::from(loses_erasures)..restores {
+            let peer = some_peer(random);
             let at = random.duration(&(span / 4..=span));
             // At zero, no room exists yet.
             let latest = if random.chance(250_000) { Duration::ZERO } else { at };
             steps.push((random.duration(&(Duration::ZERO..=latest)), Step::BackUp(peer)));
-            steps.push((at, Step::Restore(peer)));
+            steps.push((at, Step::Restore { peer, from_newest: false }));
             // The copy waits for its peers only briefly.
             steps.push((at + LOGIN, Step::Calls));
         }
@@ -143,7 +215,9 @@ impl Schedule {
         }
 
         let &(pause, step) = self.steps.front()?;
-        let due = self.last_at.after(if is_healed { pause.min(LATE_PAUSE_MAX) } else { pause });
+        // The steps before a read need their pauses.
+        let hurries = is_healed && !self.steps.iter().any(|(_, it)| matches!(it, Step::Read(_)));
+        let due = self.last_at.after(if hurries { pause.min(LATE_PAUSE_MAX) } else { pause });
         if due > now {
             return None;
         }
