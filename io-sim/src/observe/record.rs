@@ -10,6 +10,7 @@ use tigerchat_core::directory::{Directory, NodeId, Settings};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ReplicaId, ShardId, TenantId};
 use tigerchat_core::wire::entry::Digest;
+use tigerchat_core::wire::retention::Policy;
 
 use super::conclusions::Conclusion;
 use super::histories::Branch;
@@ -309,6 +310,18 @@ pub enum Record {
     Refused,
     /// The outcome of an acknowledged publish that this edge has repeated at a shard without the room.
     StrayRetry(Option<ErrorCode>),
+    /// The outcome of a read of moved rooms through an edge that has missed their split, unless the reply says `partial`.
+    StrayRead {
+        method: &'static str,
+        error: Option<ErrorCode>,
+    },
+    /// At the end: the rule of retention that the operator has set for a tenant, and the one on one of its shards.
+    TenantRule {
+        tenant: TenantId,
+        shard: ShardId,
+        set: Policy,
+        found: Policy,
+    },
     Client(User, ClientEvent),
     /// A claim, and the truth at that moment.
     Verdict {

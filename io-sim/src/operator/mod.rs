@@ -17,5 +17,6 @@ mod rolling;
 mod roster;
 pub(crate) mod session;
 mod splits;
+pub(crate) mod tenant_rules;
 pub mod upgrade;
 pub(crate) mod witnesses;

@@ -33,7 +33,9 @@ const ORDER_FAILS: Ppm = 100_000;
 /// Whether a step waits for a choice of the operator, which then gives `--skip`.
 fn needs_decision(step: &Step) -> bool {
     let Verdict::Waits(advice) = &step.verdict else { return false };
-    advice.ends_with("appoint one") || advice.ends_with("Then skip this")
+    advice.ends_with("appoint one")
+        || advice.ends_with("Then skip this")
+        || advice.ends_with("retention set`, or skip this")
 }
 
 /// How the operator runs the command.

@@ -50,6 +50,7 @@ impl World<'_> {
             directory.is_complete && directory.is_extended()
         };
         self.await_step("the directory is being set up", can_split).then_some(())?;
+        self.set_tenant_rules();
 
         let mut tenant = self.choose_tenant(random);
         self.split(tenant, random)?;

@@ -93,6 +93,7 @@ impl World<'_> {
         self.list_all_rooms();
         self.run_for(Duration::from_millis(500));
         if !self.stopped {
+            self.record_tenant_rules();
             self.record(Record::End(Box::new(self.cluster_snapshot())));
         }
         self.enter(Phase::Audit);

@@ -12,6 +12,7 @@ use crate::faults::cluster::Setup;
 use crate::faults::mix::Operation;
 use crate::observe::record::Record;
 use crate::operator::backup::shard::ShardBackup;
+use crate::operator::tenant_rules::TenantRules;
 use crate::workload::notices::Notice;
 use crate::world::World;
 use crate::world::random::{Ppm, Random};
@@ -42,6 +43,7 @@ pub(crate) struct Operations {
     pub(crate) uploads: BTreeMap<(ShardId, ReplicaId), ShardBackup>,
     /// The ids of the forks that the workloads know of.
     pub(super) announced_forks: BTreeSet<u128>,
+    pub(crate) tenant_rules: TenantRules,
 }
 
 /// The times of one step of an operation.
@@ -137,6 +139,8 @@ impl World<'_> {
             if self.needs_upgrade(operation) || !random.chance(MIXED_BINARIES) {
                 self.conclude_upgrade();
             }
+            self.set_tenant_rules();
+
             let rest = || order[at..].iter().copied();
             let is_early = random.chance(EARLY_STANDBY) || !rest().any(needs_standby);
             if needs_standby(operation) || (is_early && !rest().any(needs_backup)) {

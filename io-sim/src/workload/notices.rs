@@ -42,6 +42,7 @@ impl World<'_> {
         self.users.views.iter_mut().for_each(|views| views.on_notice(notice));
         self.notify_relays(notice);
         self.notify_store(notice);
+        self.notify_tenant_rules(notice);
         self.notify_webhooks(notice);
         self.notify_model(notice);
         self.pace_model(notice);

@@ -44,6 +44,9 @@ const NAME: &str = "hook";
 const POISONED_MAX: usize = 2;
 /// The pause that the receiver asks for with status 429. An edge's clock may run fast, so half of it is required.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// The chance that an answer is so late that its room's entries queue up and change, and the longest such delay.
+const STALLS: Ppm = 50_000;
+const STALL_MAX: Duration = Duration::from_millis(500);
 const CONTROL_ROOM: &str = "webhook.";
 /// How long a healed cluster has to deliver everything: an election, the longest backoff, and the backlog.
 const CATCH_UP: Duration = Duration::from_secs(90);
@@ -188,8 +191,8 @@ impl World<'_> {
                 self.observe_offline_answer(place, header);
                 continue;
             }
-            self.webhooks().offline.on_query(edge, header, query);
             let cluster = self.cluster_seen_at(place);
+            self.webhooks().offline.on_query(edge, cluster, header, query);
             if let Some(feed) = self.webhooks().feeds.get_mut(&(edge, cluster, header.shard.get()))
                 && query.windows(CONTROL_ROOM.len()).any(|it| it == CONTROL_ROOM.as_bytes())
             {
@@ -245,6 +248,8 @@ impl World<'_> {
         // Within a turn, an attempt may precede the feed's events.
         let fed = if at < now { op } else { 0 };
         let subject = (edge, delivery.tenant, room.clone());
+        let fed = fed.max(self.webhooks().offline.known_op(&subject, cluster, event.shard));
+
         let lists = self.webhooks().offline.lists(&subject, position, &event.author);
         let bounds =
             self.webhooks().offline.mentions(&subject, position, (&event.author, event.body.as_ref()));
@@ -275,7 +280,13 @@ impl World<'_> {
         let (place, life) = attempt.edge;
         let Some(outcome) = attempt.outcome else {
             attempt.outcome = Some(self.receive_webhook(&attempt.delivery, attempt.entry.clone()));
-            let delay = self.webhooks().delay();
+            let stalls = !self.healed && self.webhooks().random.chance(STALLS);
+            let receiver = self.webhooks();
+            let delay = if stalls {
+                receiver.random.duration(&(Duration::ZERO..=STALL_MAX))
+            } else {
+                receiver.delay()
+            };
             return self.schedule(self.now.after(delay), Event::Webhook(attempt));
         };
         if self.processes[place].life == life

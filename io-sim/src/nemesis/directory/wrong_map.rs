@@ -1,5 +1,5 @@
 //! The probe: an edge with a wrong shard map. Through it, each tenant tries to create rooms on other shards, and retries
-//! publishes at the shards that their rooms have left.
+//! publishes at the shards that their rooms have left. With the map from before the splits, it also reads moved rooms.
 //!
 //! It has a machine and connections of its own, because a wrong map would give other clients wrong answers to reads.
 
@@ -22,6 +22,9 @@ const STARTUP: Duration = Duration::from_millis(100);
 const LIFETIME: Duration = Duration::from_millis(500);
 /// The id of the first retry on a connection.
 const RETRIES_FROM: u64 = 100;
+/// The reads of moved rooms, and the id of the first.
+const READS: [&str; 3] = ["rooms", "history", "members"];
+const READS_FROM: u64 = 50;
 
 #[derive(Debug)]
 pub(crate) enum Stage {
@@ -31,11 +34,17 @@ pub(crate) enum Stage {
 
 pub(crate) struct Probe {
     map: ShardMap,
+    /// The map was right before the splits, which have all ended.
+    has_missed_splits: bool,
     /// The start of each connection's next frame.
     partial: BTreeMap<ConnectionId, Vec<u8>>,
 }
 
 impl Probe {
+    fn new(map: ShardMap) -> Self {
+        Self { map, has_missed_splits: false, partial: BTreeMap::new() }
+    }
+
     /// What its edge believes. Only the places of replicas follow the directory.
     pub(crate) fn falsify(&self, current: ShardMap) -> ShardMap {
         let mut map = self.map.clone();
@@ -63,7 +72,7 @@ impl World<'_> {
             tenant.shards = vec![*self.cluster.faults.random.pick(&choices)];
         }
         let chosen = Vec::from_iter(map.tenants.iter().map(|(id, it)| (id.0, it.shards[0].0)));
-        self.start_probe(map, format!("{chosen:?}"));
+        self.start_probe(Probe::new(map), format!("{chosen:?}"));
     }
 
     /// Runs the probe with the map from before the first split, once the sources have dropped the moved rooms.
@@ -74,15 +83,18 @@ impl World<'_> {
             && !self.stopped
             && self.cluster.faults.probe.is_none()
         {
-            self.start_probe(map, "from before the splits".into());
+            self.start_probe(
+                Probe { has_missed_splits: true, ..Probe::new(map) },
+                "from before the splits".into(),
+            );
             self.run_for(LIFETIME);
         }
     }
 
-    fn start_probe(&mut self, map: ShardMap, what: String) {
+    fn start_probe(&mut self, probe: Probe, what: String) {
         let place = self.cluster.setup.probe();
         self.record(Record::Fault { fault: Fault::WrongMap, what });
-        self.cluster.faults.probe = Some(Probe { map, partial: BTreeMap::new() });
+        self.cluster.faults.probe = Some(probe);
         self.cluster.machines[place].cached.clone_from(&self.cluster.seen.log);
         self.install(place);
         self.after(STARTUP, ClusterEvent::Probe(Stage::Send));
@@ -107,10 +119,38 @@ impl World<'_> {
             let strays =
                 publishes.filter(|(room, _)| wrong.shard_of(tenant, room) != right.shard_of(tenant, room));
             commands.extend((RETRIES_FROM..).zip(strays).map(|(id, it)| json!({"id": id, "publish": it.1})));
-            let connection = self.dial(self.cluster.residents.prober(), place, Transport::WebSocket);
-            self.cluster.faults.probe.as_mut().expect("it runs").partial.insert(connection, Vec::new());
-            commands.iter().for_each(|it| self.send_input(connection, it.to_string().into_bytes()));
+            self.send_to_probe(&commands);
+
+            if let Some(room) = self.moved_room(user, &wrong) {
+                commands.truncate(1);
+                for (id, method) in (READS_FROM..).zip(READS) {
+                    let params = if method == "rooms" { json!({}) } else { json!({"room": room}) };
+                    commands.push(json!({"id": id, method: params}));
+                }
+                self.send_to_probe(&commands);
+            }
         }
+    }
+
+    /// A room of the user that splits have moved, if the probe has the map from before them.
+    fn moved_room(&self, user: User, wrong: &ShardMap) -> Option<String> {
+        let directory = &self.cluster.seen.directory;
+        self.cluster.faults.probe.as_ref().filter(|it| it.has_missed_splits)?;
+
+        let right = directory.shard_map();
+        let has_moved = |room: &&String| {
+            let splits = right.shard_of(user.tenant, room).into_iter().flat_map(|it| directory.ancestry(it));
+            let mut own = splits.filter(|it| it.tenant == user.tenant);
+            own.any(|it| Some(it.from) == wrong.shard_of(user.tenant, room))
+        };
+        self.cluster.residents.first_publishes(user).map(|(room, _)| room).find(has_moved).cloned()
+    }
+
+    fn send_to_probe(&mut self, commands: &[Value]) {
+        let place = self.cluster.setup.probe();
+        let connection = self.dial(self.cluster.residents.prober(), place, Transport::WebSocket);
+        self.cluster.faults.probe.as_mut().expect("it runs").partial.insert(connection, Vec::new());
+        commands.iter().for_each(|it| self.send_input(connection, it.to_string().into_bytes()));
     }
 
     pub(crate) fn on_probe_output(&mut self, connection: ConnectionId, bytes: &[u8]) {
@@ -127,6 +167,10 @@ impl World<'_> {
             let error = reply["error"]["code"].as_u64().and_then(|it| ErrorCode::from_code(it as u32));
             if reply["id"].as_u64() >= Some(RETRIES_FROM) {
                 self.record(Record::StrayRetry(error));
+            } else if let Some((_, method)) = (READS_FROM..).zip(READS).find(|(id, _)| reply["id"] == *id) {
+                if reply[method]["partial"] != true {
+                    self.record(Record::StrayRead { method, error });
+                }
             } else if error == Some(ErrorCode::WrongShard) {
                 self.record(Record::Refused);
             }

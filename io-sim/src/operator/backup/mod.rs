@@ -40,6 +40,7 @@ impl World<'_> {
         {
             return None;
         }
+        self.set_tenant_rules();
         self.announce(Notice::Begun(operation));
 
         let mut shards = BTreeMap::new();

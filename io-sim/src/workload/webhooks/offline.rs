@@ -8,7 +8,7 @@ use serde_json::Value;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::pool::Full;
-use tigerchat_core::types::TenantId;
+use tigerchat_core::types::{ClusterId, TenantId};
 use tigerchat_core::wire::chat::{AnswerHead, Query};
 use tigerchat_core::wire::codec::{Malformed, Put as _, Reader};
 use tigerchat_core::wire::frame::FrameHeader;
@@ -38,6 +38,9 @@ pub(super) struct OfflineReads {
 struct Read {
     /// The shard, and the id of the question.
     id: (u32, u128),
+    /// The cluster id that the sender saw, and an op up to which it knew the room's entries.
+    cluster: ClusterId,
+    known_op: u64,
     /// The sender has yet to learn of release 3, so it knows no mention, block or inbox setting.
     is_early: bool,
     /// The state behind each answer. It is unknown if the replica executed further ops in the same turn.
@@ -71,7 +74,13 @@ impl Listener {
 }
 
 impl OfflineReads {
-    pub(super) fn on_query(&mut self, edge: (Place, u64), header: &FrameHeader, query: &[u8]) {
+    pub(super) fn on_query(
+        &mut self,
+        edge: (Place, u64),
+        cluster: ClusterId,
+        header: &FrameHeader,
+        query: &[u8],
+    ) {
         let query = Asker::split(query).1;
         let Some((tenant, room)) = room_of(query) else {
             return;
@@ -79,8 +88,15 @@ impl OfflineReads {
         let (subject, id) = ((edge, tenant, room.to_owned()), (header.shard.get(), header.question_id()));
         if self.reads.get(&subject).is_none_or(|read| read.id != id) {
             let is_early = !query.starts_with(&[RECIPIENTS]);
-            self.reads.insert(subject, Read { id, is_early, states: Vec::new() });
+            let known_op = header.op.get().saturating_sub(1);
+            self.reads.insert(subject, Read { id, cluster, known_op, is_early, states: Vec::new() });
         }
+    }
+
+    /// The op up to which the sender's latest read shows that it knows a room's erasures, or zero.
+    pub(super) fn known_op(&self, subject: &Subject, cluster: ClusterId, shard: u32) -> u64 {
+        let read = self.reads.get(subject).filter(|it| it.cluster == cluster && it.id.0 == shard);
+        read.map_or(0, |it| it.known_op)
     }
 
     /// The right lists for a message, if they are known.

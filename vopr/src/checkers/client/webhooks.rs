@@ -5,6 +5,7 @@
 //! A deletion is its room's last entry. A skipped event counts as accepted until it is replayed. A failing room holds back
 //! no other, and a sender keeps a pause that it was asked for. No id names two entries, also across forks and restores. An
 //! entry gets a further id only from a restore, or from a fork that kept it without having promised to.
+//! Clusters use the same ops, so no two share the part of an id that precedes the op.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use io_sim::observe::history::Violation;
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::webhooks::{EntryId, WebhookEvent};
 use io_sim::workload::notices::{Fork, Notice};
-use tigerchat_core::types::ShardId;
+use tigerchat_core::types::{ClusterId, ShardId};
 
 use crate::checkers::{Checker, violated};
 
@@ -24,12 +25,23 @@ pub struct Webhooks {
     entries: BTreeMap<EntryId, Seen>,
     /// The entry of each id, or `None` if a restored copy has used the id.
     ids: BTreeMap<String, Option<EntryId>>,
+    /// The cluster that has used each prefix of ids, and the one that serves the clients.
+    prefixes: BTreeMap<String, Cluster>,
+    cluster: Cluster,
     forks: Vec<Fork>,
     /// The shards from which each entry was sent, with its op.
     locations: BTreeMap<EntryId, BTreeSet<(Option<ShardId>, u64)>>,
     requests: u64,
     /// For each entry, the last op that an edge knew when it offered its text, and the op of its erasure.
     texts: BTreeMap<EntryId, (u64, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Cluster {
+    #[default]
+    Original,
+    Restored(ClusterId),
+    TestCopy,
 }
 
 /// An entry's ids and time, and the numbers of the requests that first offered it and first had it accepted.
@@ -68,6 +80,9 @@ impl Checker for Webhooks {
             }
             ClientEvent::Notice(Notice::Forked(fork)) => {
                 self.forks.push(*fork);
+                if fork.cause == Operation::Restore {
+                    self.cluster = Cluster::Restored(fork.cluster);
+                }
                 Ok(())
             }
             ClientEvent::Webhook(WebhookEvent::Owed(owed)) => self.check(owed),
@@ -130,12 +145,25 @@ impl Webhooks {
     fn claim(&mut self, id: &str, entry: Option<&EntryId>) -> Result<(), Violation> {
         let first = self.ids.entry(id.into()).or_insert_with(|| entry.cloned());
         if first.as_ref() == entry {
-            return Ok(());
+            return self.claim_prefix(id, if entry.is_some() { self.cluster } else { Cluster::TestCopy });
         }
 
         let name =
             |entry: Option<&EntryId>| entry.map_or("an event of the copy".into(), |it| format!("{it:?}"));
         violated(NAME, format!("the id {id} names both {} and {}", name(first.as_ref()), name(entry)))
+    }
+
+    /// Finds ids that differ only by luck. An id ends with an op and an index.
+    fn claim_prefix(&mut self, id: &str, cluster: Cluster) -> Result<(), Violation> {
+        let prefix = id.rsplitn(3, '_').last().unwrap_or(id);
+        let first = *self.prefixes.entry(prefix.into()).or_insert(cluster);
+        if first == cluster {
+            return Ok(());
+        }
+        violated(
+            NAME,
+            format!("the clusters {first:?} and {cluster:?} both use ids that begin with {prefix}"),
+        )
     }
 
     /// The number of forks that may have given an entry a further id.

@@ -16,6 +16,7 @@ mod moves;
 mod ownership;
 mod placement;
 mod reconcile;
+mod retention;
 mod roster;
 mod splits;
 #[cfg(test)]
@@ -124,6 +125,7 @@ impl Suite {
                 Box::new(mirrors::Mirrors::default()),
                 Box::new(splits::Splits::default()),
                 Box::new(blocks::Blocks),
+                Box::new(retention::Retention),
                 Box::new(reconcile::Reconcile),
                 Box::new(verdict::Verdict::default()),
             ],

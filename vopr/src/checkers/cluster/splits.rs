@@ -1,9 +1,10 @@
 //! The `cluster-splits` checker (I67, I74): after a split no replica has a room or a body of another shard, and a cursor of
-//! the change stream gives each entry once and in order.
+//! the change stream gives each entry once and in order. An edge that has missed a split gives no final answer about moved rooms.
 
 use std::collections::BTreeMap;
 
 use io_sim::cluster::record::{ClientEvent, Phase, Record, Snapshot};
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::TenantId;
 
 use super::{Checker, Run, require};
@@ -75,6 +76,15 @@ impl Checker for Splits {
                 let foreign = bodies.iter().find(is_foreign);
                 require(foreign.is_none(), || {
                     format!("after a split, a file of shard {} still has {foreign:?}", shard.0)
+                })?;
+            }
+            Record::StrayRead { method, error } => {
+                // The login may have failed.
+                let is_open = error.is_some_and(|it| it.entry().temporary || it == ErrorCode::NotConnected);
+                require(is_open, || {
+                    format!(
+                        "an edge that has missed a split gives `{method}` a final answer, with error {error:?}"
+                    )
                 })?;
             }
             Record::End(end) => self.at_end(run, end)?,
