@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use tigerchat_core::edge::{Delivery, DeliveryOutcome, Edge, Webhook};
 use tigerchat_core::types::{ClusterId, Instant, ShardId, TenantId};
-use tigerchat_core::wire::chat::KIND_ERASURE;
+use tigerchat_core::wire::chat::{KIND_ERASURE, KIND_MESSAGE};
 use tigerchat_core::wire::frame::{Command, FrameHeader};
 use tigerchat_core::wire::rooms::KIND_EDIT;
 use tigerchat_core::wire::rooms::KIND_HANDSHAKE;
@@ -44,7 +44,7 @@ const NAME: &str = "hook";
 const POISONED_MAX: usize = 2;
 /// The pause that the receiver asks for with status 429. An edge's clock may run fast, so half of it is required.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// The chance that an answer is so late that its room's entries queue up and change, and the longest such delay.
+/// The chance that an acceptance is so late that its room's entries queue up and change, and the longest such delay.
 const STALLS: Ppm = 50_000;
 const STALL_MAX: Duration = Duration::from_millis(500);
 const CONTROL_ROOM: &str = "webhook.";
@@ -248,7 +248,9 @@ impl World<'_> {
         // Within a turn, an attempt may precede the feed's events.
         let fed = if at < now { op } else { 0 };
         let subject = (edge, delivery.tenant, room.clone());
-        let fed = fed.max(self.webhooks().offline.known_op(&subject, cluster, event.shard));
+        // Only a message always follows a read of its sender's current backlog.
+        let known = self.webhooks().offline.known_op(&subject, cluster, event.shard);
+        let fed = if event.kind == KIND_MESSAGE { fed.max(known) } else { fed };
 
         let lists = self.webhooks().offline.lists(&subject, position, &event.author);
         let bounds =
@@ -280,7 +282,8 @@ impl World<'_> {
         let (place, life) = attempt.edge;
         let Some(outcome) = attempt.outcome else {
             attempt.outcome = Some(self.receive_webhook(&attempt.delivery, attempt.entry.clone()));
-            let stalls = !self.healed && self.webhooks().random.chance(STALLS);
+            let stalls =
+                attempt.outcome == Some(200) && !self.healed && self.webhooks().random.chance(STALLS);
             let receiver = self.webhooks();
             let delay = if stalls {
                 receiver.random.duration(&(Duration::ZERO..=STALL_MAX))
