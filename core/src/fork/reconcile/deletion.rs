@@ -1,4 +1,4 @@
-//! A user's deletion in the commands of release 3. That release's own deletion would also remove what is newer than the fork.
+//! The pieces of a user's deletion, in the commands of release 3. That release's own deletion would also remove what is newer than the fork.
 //!
 //! Invariant: each order after the revocation names one device, block, membership or entry from before the fork (I97).
 
@@ -9,17 +9,20 @@ use alloc::vec::Vec;
 
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
+use super::rooms::Case;
 use super::{AWAITS_REJOIN, AWAITS_RELEASE, Answer, Order, Planner, Step, Unreadable, Verdict, describe};
+use crate::chat::direct_id;
 use crate::chat::lost::LostChange;
+use crate::shard::lineage::ForkPoint;
 use crate::types::{ShardId, TenantId};
 use crate::wire::chat::Command;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::people::devices::{Device, DeviceChange, fields};
 use crate::wire::people::repair::{
-    Deleted, FITS, ROWS_MAX, RemainsPage, RepairQuery, UserRow, UserTable, admin_command,
+    Deleted, FITS, ROWS_MAX, RemainsPage, RepairQuery, UserRow, UserTable, admin_command, member_body,
 };
-use crate::wire::people::{PeopleQuery, PersonChange, PersonId, decode_profile};
-use crate::wire::rooms::{Action, Change, RoomCommand, Subject};
+use crate::wire::people::{PeopleQuery, PersonChange, PersonId, decode_profile, person_id};
+use crate::wire::rooms::{Action, Change, DIRECT, RoomCommand, Subject};
 
 /// The note of such a step.
 const PIECEWISE: &str = "for what they had before the fork";
@@ -29,6 +32,37 @@ fn person_order(shard: ShardId, user: Subject<'_>, change: PersonChange<'_>) -> 
 }
 
 impl Planner<'_> {
+    /// The time through which a lost deletion is repeated.
+    pub(super) fn deletion_time(&self, fork: ForkPoint, change: &LostChange) -> u64 {
+        // The old group may have deleted the user while the new one served already. Shards fork at different times.
+        let shards = self.map.shards_of(change.tenant);
+        let forks = shards.iter().flat_map(|shard| self.directory.fork_points(*shard));
+        forks.map(|(_, it)| it.time).fold(fork.time, u64::max).min(change.time)
+    }
+
+    /// Only a deleted user leaves a direct room. Their block of the other member ends first, because the edges could not
+    /// find the blocker's name afterwards, and the room would stay blocked.
+    pub(super) fn depart(&mut self, case: Case<'_>) -> Result<Verdict, Unreadable> {
+        let Subject { tenant, room, user } = case.change.subject();
+        let mut verdict = self.append(case, user, Change::Depart, &member_body(user, "role", r#""none""#));
+
+        if let Verdict::Repeat { orders, .. } = &mut verdict
+            && room.starts_with(DIRECT)
+        {
+            let time = self.deletion_time(case.fork, case.change);
+            let deleted = Deleted { person: person_id(tenant, user), time: time.into(), erases: 0 };
+            let is_partner = |other: &str| {
+                let mut pair = BTreeSet::new();
+                pair.extend([user, other]);
+                direct_id(&pair, false) == room || direct_id(&pair, true) == room
+            };
+            let ends =
+                self.block_ends(case.shard, Subject { tenant, room: "", user }, deleted, &is_partner)?;
+            orders.splice(..0, ends);
+        }
+        Ok(verdict)
+    }
+
     pub(super) fn delete_piecewise(
         &mut self,
         change: &LostChange,
@@ -55,7 +89,7 @@ impl Planner<'_> {
                 continue;
             }
             if is_named {
-                orders.extend(self.block_ends(shard, user, deleted)?);
+                orders.extend(self.block_ends(shard, user, deleted, &|_| true)?);
             }
             orders.extend(self.room_removals(shard, user.tenant, deleted)?);
         }
@@ -100,6 +134,7 @@ impl Planner<'_> {
         shard: ShardId,
         user: Subject<'_>,
         deleted: Deleted,
+        includes: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<Order>, Unreadable> {
         let mut orders = Vec::new();
         let mut next = Some(deleted.person.to_vec());
@@ -112,7 +147,7 @@ impl Planner<'_> {
                 .filter(|it| answer.head.more && it.person == deleted.person)
                 .map(UserRow::next_key);
 
-            for row in rows {
+            for row in rows.iter().filter(|it| includes(&it.name)) {
                 if row.person == deleted.person && row.flag && row.time <= deleted.time.get() {
                     // The lowest stamp that takes effect lets a later block win.
                     let end = PersonChange::Block {

@@ -61,7 +61,6 @@ impl Planner<'_> {
     }
 
     fn judge_role(&mut self, case: Case<'_>, wanted: Role) -> Result<Verdict, Unreadable> {
-        let user = case.change.user.as_str();
         let current = Role::from_code(case.now.role)?;
         if wanted == current {
             return Ok(Verdict::InForce);
@@ -75,7 +74,7 @@ impl Planner<'_> {
         Ok(match wanted {
             Role::None if current == Role::Banned => Verdict::LeftOut("it would lift a ban"),
             // Unlike the role `none`, a departure leaves a concurrent ban in place, and works in a direct room.
-            Role::None => self.append(case, user, Change::Depart, &member_body(user, "role", r#""none""#)),
+            Role::None => self.depart(case)?,
             _ if wanted == Role::Banned || wanted < current || silences => self.set_role(case, wanted),
             _ => Verdict::Report,
         })

@@ -70,11 +70,7 @@ impl Planner<'_> {
         let home = self.home(change.tenant);
         let person = change.id.ok_or(Malformed)?;
         let erases = change.number > 0;
-
-        // The old group may have deleted the user while the new one served already. Shards fork at different times.
-        let forks =
-            self.map.shards_of(change.tenant).iter().flat_map(|shard| self.directory.fork_points(*shard));
-        let time = forks.map(|(_, fork)| fork.time).fold(witness.fork.time, u64::max).min(change.time);
+        let time = self.deletion_time(witness.fork, change);
 
         let current = self.row(home, change.tenant, UserTable::Deletions, &person)?;
         if current.is_some_and(|it| it.time >= time && (it.flag || !erases)) {

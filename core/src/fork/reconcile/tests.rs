@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::chat::Chat;
+use crate::chat::direct_id;
 use crate::chat::lost::{ChangeSink, LostLog, LostSink, Remedy};
 use crate::chat::tests::LAYOUT;
 use crate::chat::tests::disk::Disk;
@@ -15,7 +16,7 @@ use crate::wire::chat::{Command, Erase, JSON, KIND_MESSAGE, Key, MessageEvent, O
 use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
 use crate::wire::people::repair::{ROWS_MAX, UserRow, UserTable, admin_command, member_body};
 use crate::wire::retention::Retain;
-use crate::wire::rooms::{Change, KIND_MEMBER, Subject, encode_erasure};
+use crate::wire::rooms::{Change, KIND_MEMBER, MemberList, RoomKind, Settings, Subject, encode_erasure};
 
 const TENANT: TenantId = TenantId(1);
 const SECOND_SHARD: ShardId = ShardId(2);
@@ -242,6 +243,35 @@ fn partly_promoted() -> Directory {
     }
     record_fork(&mut directory, FIRST_SHARD, 5, NodeId(3));
     directory
+}
+
+#[test]
+fn a_deleted_user_ends_the_block_in_a_direct_room_before_leaving_it() {
+    let room = direct_id(&["old", ZED.user].into(), false);
+    let with_direct_room = || {
+        let mut shard = Shard::new(4);
+        shard.act(Action::Person(ZED, PersonChange::Block { user: "other", is_on: true, stamp: 0 }));
+
+        let mut list = Vec::new();
+        let members =
+            MemberList::encode([("old", Role::Member), (ZED.user, Role::Member)], &mut list).unwrap();
+        let create = Change::Create { kind: RoomKind::Direct, settings: Settings::default(), members };
+        shard.act(Action::Entry(Publish { kind: create.kind(), ..shard.message(&room) }, create));
+        shard
+    };
+
+    let mut old = with_direct_room();
+    let fork = old.fork();
+    let body = member_body(ZED.user, "role", r#""none""#);
+    let entry = Publish { kind: KIND_MEMBER, body: body.as_bytes(), ..old.message(&room) };
+    old.act(Action::Entry(entry, Change::Depart));
+
+    let mut shard = with_direct_room();
+    shard.reconcile(&old.witness(fork));
+    assert_eq!(shard.role(&room), Role::None);
+    assert!(
+        shard.rows(UserTable::Blocks).iter().filter(|it| it.flag).map(|it| it.name.as_str()).eq(["other"])
+    );
 }
 
 #[test]
