@@ -89,19 +89,19 @@ fn check(chat: &Chat, query: &ChangesQuery<'_>, at: &Position) -> Result<(), Err
 /// Refuses a consumer for which leaving out a room would repeat or lose entries.
 fn check_withheld(chat: &Chat, query: &ChangesQuery<'_>, at: &Position) -> Result<(), ErrorCode> {
     let Some(note) = chat.history_note() else { return Ok(()) };
-    if has_read_before(at, note.waited_until) {
+    let is_followed = |id: RoomId| {
+        chat.is_global(id)
+            && chat.room_row(id).tenant == query.tenant
+            && tables::room_name(&chat.forest, id).starts_with(query.prefix)
+            && !chat.is_foreign(id)
+    };
+    if has_read_before(at, note.waited_until) && chat.rooms.ids().any(is_followed) {
         // It is no longer known which rooms were left out.
         return Err(ErrorCode::CursorExpired);
     }
 
     // A detached copy is never given again, so it holds up no consumer.
-    let is_withheld = |id: RoomId| {
-        chat.withholds(id)
-            && !chat.is_detached_copy(id)
-            && chat.room_row(id).tenant == query.tenant
-            && tables::room_name(&chat.forest, id).starts_with(query.prefix)
-            && !chat.is_foreign(id)
-    };
+    let is_withheld = |id: RoomId| chat.withholds(id) && !chat.is_detached_copy(id) && is_followed(id);
     let needs_all = has_read_before(at, note.forked_at) || chat.is_other_history(chat.history_id);
     if needs_all && chat.rooms.ids().any(is_withheld) { Err(ErrorCode::PeersAwaited) } else { Ok(()) }
 }
@@ -313,5 +313,32 @@ impl Pass<'_, '_> {
         // A reset of the shard's time sets retention's clock back.
         let clock = Some(clock.get()).filter(|clock| *clock <= chat.retention.clock).unwrap_or(0);
         ChangeRow::at(&chat.forest, id).cut > time || chat.first_at(id, clock) < chat.first(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chat::rows::Note;
+    use crate::chat::rows::packed::Packed as _;
+    use crate::chat::tests::LAYOUT;
+    use crate::machine::Machine as _;
+    use crate::shard::limits::Limits;
+    use crate::types::TenantId;
+
+    #[test]
+    fn a_second_fork_expires_no_cursor_of_a_tenant_without_global_rooms() {
+        let mut chat = Chat::new(Limits::tiny(), &LAYOUT);
+        chat.set_release(4);
+        let mut note = chat.history_note().unwrap_or_default();
+        note.forked_at = 20;
+        note.waited_until = 20;
+        chat.forest.rows.put_note(&[Note::History as u8], &note.pack());
+
+        let mut at = Position::default();
+        at.since.time.set(10);
+        let query =
+            ChangesQuery { tenant: TenantId(1), prefix: "", limit: 1, scope: Scope::All, after: Some(at) };
+        assert_eq!(check_withheld(&chat, &query, &at), Ok(()));
     }
 }

@@ -26,6 +26,8 @@ pub(crate) struct Consumer {
     /// Each shard's last write by the end of the cursor's round. The cursor is before the next one.
     read_through: Floors,
     validity: Validity,
+    /// A fork has followed while a global room still waited for its peers.
+    may_have_expired: bool,
 }
 
 /// Whether a fork has lost ops that a cursor includes. Those may be ops of other tenants.
@@ -88,6 +90,7 @@ pub(crate) fn judge(
     consumer.is_global = call.is_set("global");
     consumer.read_through = truth.shards.ops();
     consumer.validity = Validity::Valid;
+    consumer.may_have_expired &= page["more"] == true || page["partial"] == true;
     let is_shown = |name: &str| name.starts_with(call.text("prefix")) && call.login.may("read", name);
     consumer.incomplete.extend(truth.names().filter(|name| !is_shown(name)).cloned());
     let items = json::items(&page["items"]);
@@ -162,6 +165,9 @@ impl Consumer {
             copy.epoch > fork.op || room.is_some_and(|room| copy.head > room.head())
         });
 
+        let mut later = versions.since(shards.floor(&self.read_through, fork.shard).min(fork.op));
+        self.may_have_expired |= later.any(|state| state.rooms.values().any(|room| room.withholds_text()));
+
         let next_write = versions.since(shards.floor(&self.read_through, fork.shard)).nth(1);
         let is_before_fork = next_write.is_some_and(|state| state.op <= fork.certain_op);
         if has_lost_entry || fork.is_restore {
@@ -178,6 +184,7 @@ impl Consumer {
     pub(crate) fn check_cursor(&self, refusals: &mut Refusals) {
         refusals.when(self.validity == Validity::Void, "cluster_replaced");
         refusals.perhaps(self.validity == Validity::Unknown, "cluster_replaced");
+        refusals.perhaps(self.may_have_expired, "cursor_expired");
     }
 
     fn from_now(truth: Truth<'_>) -> Self {
