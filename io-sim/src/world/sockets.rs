@@ -134,6 +134,10 @@ impl World<'_> {
         }
     }
 
+    pub(crate) fn clear_socket_timer(&mut self, user: usize) {
+        self.users.sockets.owners.get_mut(&user).expect("the user has sockets").due = None;
+    }
+
     pub(crate) fn wake_socket_user(&mut self, user: usize) {
         let now = self.now;
         let owner = self.users.sockets.owners.get_mut(&user).expect("the user has sockets");

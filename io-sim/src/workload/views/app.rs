@@ -87,6 +87,8 @@ impl App {
         let _entered = self.device.process.enter(turn.now());
         self.device.check_deadline(turn);
         if !std::mem::replace(&mut self.has_started, true) {
+            // The script may act before the first timer, which would then delay the client's deadline.
+            turn.world.clear_socket_timer(self.device.user);
             self.start(turn);
         }
 
