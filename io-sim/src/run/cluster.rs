@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tigerchat_core::directory::{Directory, MirrorReport, Observed, balancer};
+use tigerchat_core::directory::{ShardCopy, balancer};
 use tigerchat_core::types::Instant;
 
 use crate::faults::FrameFaults;
@@ -28,19 +28,8 @@ const LAST_FRAME_FAULTS: (Ppm, Duration) = (30_000, Duration::from_millis(100));
 const QUIET: Duration = Duration::from_secs(3);
 /// A mirror that lags by more is still catching up, although it may count as current for some seconds.
 const SETTLED_LAG: Duration = Duration::from_secs(1);
-
-fn mirror_waits(directory: &Directory, observed: &Observed) -> Vec<String> {
-    let mut waits = Vec::new();
-    for shard in directory.data_shards() {
-        for mirror in directory.mirrors_of(shard.id) {
-            let lag = observed.replica(shard.id, mirror).and_then(|it| MirrorReport::of(it)?.lag);
-            if lag > Some(SETTLED_LAG) {
-                waits.push(format!("mirror {} of shard {} is catching up", mirror.id.0, shard.id.0));
-            }
-        }
-    }
-    waits
-}
+/// The time in which three mirrors take their turns at a state transfer.
+const MIRRORS_WITHIN: Duration = Duration::from_secs(15);
 
 impl World<'_> {
     /// Starts the first nodes, their residents and their operator.
@@ -89,6 +78,7 @@ impl World<'_> {
         self.settle_cluster();
         self.enter(Phase::Quiet);
         self.run_for(QUIET);
+        self.let_mirrors_catch_up();
         self.enter(Phase::Listing);
         self.list_all_rooms();
         self.run_for(Duration::from_millis(500));
@@ -97,6 +87,26 @@ impl World<'_> {
             self.record(Record::End(Box::new(self.cluster_snapshot())));
         }
         self.enter(Phase::Audit);
+    }
+
+    /// The last writes can outrun the mirrors. The final checks report one that is still behind after this wait.
+    fn let_mirrors_catch_up(&mut self) {
+        let end = self.now.after(MIRRORS_WITHIN);
+        while self.is_any_mirror_behind() && self.now < end && !self.stopped {
+            self.run_for(POLL);
+        }
+    }
+
+    fn is_any_mirror_behind(&self) -> bool {
+        let Some(agent) = self.coordinators().next().and_then(|place| self.agent(place)) else {
+            return false;
+        };
+        let observed = agent.observed();
+        agent.directory().data_shards().any(|shard| {
+            let copy = ShardCopy::of(agent.directory(), &observed, shard);
+            let mut reports = copy.mirrors.iter().filter_map(|(_, report)| *report);
+            reports.any(|it| !it.has_state || it.op < copy.commit || it.lag > Some(SETTLED_LAG))
+        })
     }
 
     pub(super) fn end_cluster(&mut self) {
@@ -163,7 +173,6 @@ impl World<'_> {
             .into_iter()
             .chain(plan.next.map(|step| step.reason))
             .chain(requests)
-            .chain(mirror_waits(directory, &observed))
             .chain(unnoticed.map(|node| format!("the dead node {} counts as live", node.name)))
             .chain(self.extension_wait(directory))
             .chain(agent.is_compaction_due().then(|| "compact the directory's log".into()))
