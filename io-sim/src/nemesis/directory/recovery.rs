@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tigerchat_core::directory::Request;
+use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_core::types::{ShardId, TenantId};
 
 use crate::faults::mix::Operation;
@@ -20,6 +22,8 @@ use crate::world::random::{Ppm, Random};
 const APART_MAX: Duration = Duration::from_secs(1);
 /// The chance that the nodes are lost in the middle of a split, in a run that has splits.
 const DURING_SPLIT: Ppm = 300_000;
+/// The chance that the lost nodes add a shard, if one of them coordinates.
+const ADDS_SHARD: Ppm = 300_000;
 /// The chance that the lost nodes stop, and that one of those returns without its data.
 const STOP: Ppm = 700_000;
 const WIPED: Ppm = 300_000;
@@ -54,6 +58,9 @@ impl World<'_> {
 
         self.record(Record::Fault { fault: Fault::LostQuorum, what: format!("machines {lost:?}") });
         self.separate(&lost, &kept);
+        if !meets_split && random.chance(ADDS_SHARD) {
+            self.add_lost_shard(lost);
+        }
         let mut rescue = self.begin_rescue(kept.clone());
         rescue.unreadable = self.choose_unreadable(&backup, random);
         rescue.backup = backup;
@@ -86,6 +93,23 @@ impl World<'_> {
         self.repeat_lost_changes(&[], moderation.filter(|_| rescue.left_out.is_empty()));
         self.end_operation(Operation::Recovery, None);
         split.map_or(Some(()), |split| self.finish_split(split))
+    }
+
+    /// Leaves files on the lost nodes that the recovered directory does not list.
+    fn add_lost_shard(&mut self, lost: [Place; 2]) {
+        let directory = self.cluster.seen.directory.clone();
+        let Some(host) = self.newest_coordinator().filter(|it| lost.contains(it)) else { return };
+        let voters = &directory.shards[&DIRECTORY].replicas;
+        let has_quorum = lost.iter().all(|node| voters.iter().any(|it| Place::from(it.node.0) == *node));
+        // A standby region would keep the change.
+        if !has_quorum || directory.standby().is_some() {
+            return;
+        }
+
+        let sizes = directory.data_shards().next().expect("shard 1 stays").sizes.clone();
+        if let Err(refusal) = self.request_at(host, &Request::AddShards { count: 1, sizes }) {
+            self.record(Record::Note(format!("the lost nodes add no shard: {refusal}")));
+        }
     }
 
     /// Two nodes, which have the quorum of a tenant's shard if possible.
