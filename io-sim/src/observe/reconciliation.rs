@@ -7,6 +7,21 @@ pub enum RestrictionKind {
     Ban,
     Erasure,
     UserDeletion,
+    Mute,
+    Demotion,
+    Removal,
+}
+
+/// What happens to a member in the new history, before their lost restriction is repeated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LaterChange {
+    OwnDeparture,
+    /// The user leaves, and joins again.
+    OwnReturn,
+    /// A moderator gives the user a higher role.
+    NewRole,
+    /// A moderator mutes the user for a limited time.
+    NewMute,
 }
 
 /// A command that the old region acknowledged while it was cut off.
@@ -17,6 +32,7 @@ pub struct Restriction {
     pub op: u64,
     /// The last op of the shard's longest old file, if the operator could read one.
     pub old_head: Option<u64>,
+    pub later: Option<LaterChange>,
     /// Whether it is in force in the promoted region. `None` if its room or message cannot be found.
     pub holds: Option<bool>,
 }

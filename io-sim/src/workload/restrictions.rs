@@ -1,6 +1,8 @@
-//! A moderator whose ban, erasure and deletion of a user a fork loses, and the users who write before and after it.
+//! A moderator whose restrictions a fork loses, and the users who write before and after it.
 //!
 //! Invariant: no resident enters the room, and each fork has new users, so nothing else changes their entries.
+
+mod members;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use tigerchat_core::wire::rooms::{
     Action, Asker, Change, Context, MemberItem, Role, RoomCommand, RoomQuery, Subject,
 };
 
+use self::members::{MemberChange, RestrictedMember, Standing};
 use super::lost_keys::KeyReplacement;
 use super::residents::{self, BACKEND};
 use crate::observe::observer::read_room;
@@ -103,8 +106,31 @@ impl ModeratedRoom {
         is_erased
     }
 
+    fn change_member(
+        self,
+        console: &mut Console<'_, '_>,
+        author: &str,
+        user: &str,
+        change: MemberChange,
+    ) -> Option<Outcome> {
+        let field = match change {
+            MemberChange::Role(role) => format!(r#""role":"{}""#, role.name()),
+            MemberChange::Mute { seconds: u32::MAX } => r#""muted":true"#.into(),
+            MemberChange::Mute { seconds } => format!(r#""muted":{seconds}"#),
+        };
+        let change = match change {
+            MemberChange::Role(role) => Change::Member { user, role: Some(role), mute_s: None },
+            MemberChange::Mute { seconds } => Change::Member { user, role: None, mute_s: Some(seconds) },
+        };
+
+        let body = format!(r#"{{"user":"{user}",{field}}}"#);
+        let entry = Publish { kind: change.kind(), ..self.entry(console, author, &body) };
+        let shard = self.shard(console)?;
+        commit(console, shard, Action::Entry(entry, change))
+    }
+
     /// `None` if the members cannot be read.
-    fn is_banned(self, console: &mut Console<'_, '_>, user: &str) -> Option<bool> {
+    fn standing(self, console: &mut Console<'_, '_>, user: &str) -> Option<Standing> {
         let members = RoomQuery::Members { tenant: self.tenant, room: ROOM, after: "", limit: 100 };
         let mut query = Vec::<u8>::new();
         Asker::TRUSTED.encode(&mut query).and(members.encode(&mut query)).expect("a Vec is never full");
@@ -115,15 +141,25 @@ impl ModeratedRoom {
         let head = AnswerHead::decode(&mut items).expect("an answer has a head");
 
         let mut listed = (0..head.count).map(|_| MemberItem::decode(&mut items).expect("it is counted"));
-        let is_banned = listed.any(|it| it.user == user && it.role == Role::Banned);
-        head.error.is_none().then_some(is_banned)
+        let member = listed.find(|it| it.user == user);
+        let standing =
+            member.map(|it| Standing { role: it.role, has_endless_mute: it.muted_until == u64::MAX });
+        head.error.is_none().then(|| standing.unwrap_or_default())
     }
 }
 
+#[derive(Clone, Copy)]
 struct Acknowledged {
     kind: RestrictionKind,
     shard: ShardId,
     op: u64,
+}
+
+impl Acknowledged {
+    fn describe(self, holds: Option<bool>, old_heads: &BTreeMap<ShardId, u64>) -> Restriction {
+        let Self { kind, shard, op } = self;
+        Restriction { kind, shard, op, old_head: old_heads.get(&shard).copied(), later: None, holds }
+    }
 }
 
 /// The messages and restrictions around one fork.
@@ -133,6 +169,7 @@ pub(crate) struct Moderation {
     spam: Message,
     /// The author of this message is deleted, with their entries.
     farewell: Message,
+    members: Vec<RestrictedMember>,
     key: KeyReplacement,
     acknowledged: Vec<Acknowledged>,
     newer: Vec<Message>,
@@ -151,11 +188,12 @@ impl Moderation {
         commit(console, shard, Action::Plain(Command::RoomOpen { tenant, room: ROOM, user: MODERATOR }))?;
 
         let now_ms = console.world.now.0 / 1_000_000;
+        let members = RestrictedMember::add_all(console, room, now_ms);
         let spam = room.publish(console, &format!("eve{now_ms}"))?;
         let farewell = room.publish(console, &format!("zed{now_ms}"))?;
         let key = KeyReplacement::begin(console)?;
         console.world.run_for(COPIED_WITHIN);
-        Some(Self { room, spam, farewell, key, acknowledged: Vec::new(), newer: Vec::new() })
+        Some(Self { room, spam, farewell, members, key, acknowledged: Vec::new(), newer: Vec::new() })
     }
 
     /// Commits the restrictions on nodes that are cut off, up to the first that fails.
@@ -166,16 +204,22 @@ impl Moderation {
             let Some(acknowledged) = restrict(self, console) else { return };
             self.acknowledged.push(acknowledged);
         }
+
+        for member in &mut self.members {
+            if member.restrict(console).is_none() {
+                return;
+            }
+        }
     }
 
     fn ban(&self, console: &mut Console<'_, '_>) -> Option<Acknowledged> {
-        let user = self.spam.author.as_str();
-        let change = Change::Member { user, role: Some(Role::Banned), mute_s: None };
-        let body = format!(r#"{{"user":"{user}","role":"{}"}}"#, Role::Banned.name());
-        let entry = Publish { kind: change.kind(), ..self.room.entry(console, MODERATOR, &body) };
-
         let shard = self.room.shard(console)?;
-        let outcome = commit(console, shard, Action::Entry(entry, change))?;
+        let outcome = self.room.change_member(
+            console,
+            MODERATOR,
+            &self.spam.author,
+            MemberChange::Role(Role::Banned),
+        )?;
         Some(Acknowledged { kind: RestrictionKind::Ban, shard, op: outcome.op })
     }
 
@@ -215,7 +259,7 @@ impl Moderation {
         Some(Acknowledged { kind: RestrictionKind::UserDeletion, shard, op: outcome.op })
     }
 
-    /// Lets both users write in the new history. `None` if the fork has lost their first messages too, so that
+    /// Lets the users act in the new history. `None` if the fork has lost their first messages too, so that
     /// nothing is left to restrict.
     pub(crate) fn resume(mut self, console: &mut Console<'_, '_>) -> Option<Self> {
         self.room.await_primary(console)?;
@@ -224,6 +268,8 @@ impl Moderation {
             let Some(message) = self.room.publish(console, author) else { break };
             self.newer.push(message);
         }
+
+        self.members.iter_mut().for_each(|member| member.resume(console));
         Some(self)
     }
 
@@ -237,19 +283,22 @@ impl Moderation {
 
     fn inspect(&self, console: &mut Console<'_, '_>, old_heads: &BTreeMap<ShardId, u64>) -> Reconciliation {
         let mut restrictions = Vec::new();
-        for &Acknowledged { kind, shard, op } in &self.acknowledged {
-            let holds = match kind {
-                RestrictionKind::Ban => self.room.is_banned(console, &self.spam.author),
+        for acknowledged in &self.acknowledged {
+            let holds = match acknowledged.kind {
+                RestrictionKind::Ban => {
+                    self.room.standing(console, &self.spam.author).map(|it| it.role == Role::Banned)
+                }
                 RestrictionKind::Erasure => self.room.is_erased(console, &self.spam),
                 RestrictionKind::UserDeletion => self.room.is_erased(console, &self.farewell),
+                kind => unreachable!("only members get {kind:?}"),
             };
-            restrictions.push(Restriction {
-                kind,
-                shard,
-                op,
-                old_head: old_heads.get(&shard).copied(),
-                holds,
-            });
+            restrictions.push(acknowledged.describe(holds, old_heads));
+        }
+
+        for member in &self.members {
+            let Some(acknowledged) = member.acknowledged else { continue };
+            let restriction = acknowledged.describe(member.is_restricted(console), old_heads);
+            restrictions.push(Restriction { later: member.later, ..restriction });
         }
 
         let describe = |message: &Message| NewerMessage {

@@ -1,8 +1,8 @@
 //! The `cluster-reconcile` checker (I97): after the procedure that precedes a rejoin, each acknowledged restriction that an old
-//! file has is in force, a key that a lost version of the directory has replaced is not listed,
+//! file has is in force unless a later change overrules it, a key that a lost version of the directory has replaced is not listed,
 //! and each message from after the fork is intact.
 
-use io_sim::observe::reconciliation::Reconciliation;
+use io_sim::observe::reconciliation::{LaterChange, Reconciliation, Restriction, RestrictionKind};
 use io_sim::observe::record::Record;
 
 use super::{Checker, Run, require};
@@ -10,10 +10,22 @@ use super::{Checker, Run, require};
 #[derive(Debug)]
 pub(super) struct Reconcile;
 
+/// Only somebody else's decision about the same role or mute counts. But a removal does not reach a newer membership.
+fn is_overruled(restriction: &Restriction) -> bool {
+    match restriction.later {
+        None | Some(LaterChange::OwnDeparture) => false,
+        Some(LaterChange::OwnReturn) => restriction.kind == RestrictionKind::Removal,
+        Some(LaterChange::NewRole) => restriction.kind != RestrictionKind::Mute,
+        Some(LaterChange::NewMute) => restriction.kind == RestrictionKind::Mute,
+    }
+}
+
 fn judge(found: &Reconciliation) -> Result<(), String> {
     for restriction in found.restrictions.iter().filter(|it| it.is_in_old_file()) {
-        require(restriction.holds == Some(true), || {
-            format!("a lost restriction is not in force: {restriction:?}")
+        let is_owed = !is_overruled(restriction);
+        require(restriction.holds == Some(is_owed), || {
+            let mistake = if is_owed { "is not in force" } else { "has replaced a later change" };
+            format!("a lost restriction {mistake}: {restriction:?}")
         })?;
     }
     if let Some(key) = &found.key {
