@@ -340,6 +340,12 @@ pub enum Record {
         shard: ShardId,
         replica: ReplicaId,
     },
+    /// A node without its volume has formatted a member whose file the directory had recorded.
+    FormattedAgain {
+        node: NodeId,
+        shard: ShardId,
+        replica: ReplicaId,
+    },
     /// An observation of the directory's replicas, or of those of a shard other than the first.
     Shard(ShardId, What),
     /// What a shard's replicas hold after the final checks.

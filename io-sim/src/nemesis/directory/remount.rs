@@ -5,6 +5,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use tigerchat_core::directory::{Directory, DirectoryLog, NodeId};
+
 use crate::disk::Image;
 use crate::faults::cluster::REPLICAS;
 use crate::faults::mix::Operation;
@@ -29,6 +31,7 @@ struct VolumeFile {
     image: Image,
     /// The number of its replica's starts so far.
     life: u64,
+    must_exist: bool,
 }
 
 impl World<'_> {
@@ -68,10 +71,26 @@ impl World<'_> {
         }
     }
 
+    /// Whether every directory that a node may act on forbids it to format this file again.
+    fn must_exist(&self, place: Place, cached: &Directory) -> bool {
+        let (shard, replica) = self.key_at(place);
+        let is_recorded = |directory: &Directory| {
+            let is_member = directory.shards.get(&shard).is_some_and(|it| it.replica(replica).is_some());
+            is_member && directory.is_established(shard, replica)
+        };
+
+        // A node that gets another generation from a peer must still be able to take new replicas.
+        let mut installed = self.cluster.machines.iter().filter(|it| it.is_installed);
+        let is_one_generation = installed.all(|it| it.reached.0 == cached.position().0);
+        is_one_generation && is_recorded(cached) && is_recorded(&self.cluster.seen.directory)
+    }
+
     fn unmount(&mut self, host: Place, keeps_cache: bool) -> Volume {
+        let log = DirectoryLog::decode(&self.cluster.machines[host].cached).expect("an agent has stored it");
         let save = |place: Place| {
             let process = &self.processes[place];
-            Some(VolumeFile { place, image: process.disk.as_ref()?.image(), life: process.life })
+            let must_exist = self.must_exist(place, log.directory());
+            Some(VolumeFile { place, image: process.disk.as_ref()?.image(), life: process.life, must_exist })
         };
         let files = self.files_on(host).into_iter().filter_map(save).collect();
         self.wipe(host);
@@ -86,8 +105,13 @@ impl World<'_> {
         self.wipe(volume.host);
         self.cluster.machines[volume.host].cached = volume.cached;
 
-        for VolumeFile { place, image, life } in volume.files {
+        for VolumeFile { place, image, life, must_exist } in volume.files {
             let has_run = self.processes[place].life != life;
+            if has_run && must_exist {
+                let (shard, replica) = self.key_at(place);
+                self.record(Record::FormattedAgain { node: NodeId(volume.host as u16), shard, replica });
+            }
+
             if has_run {
                 self.processes[place].disk.as_mut().expect("replicas have disks").put_back(image);
             }

@@ -1,4 +1,5 @@
-//! The `cluster-history` checker (I65): no position of a room has two values, unless its clients were notified.
+//! The `cluster-history` checker (I65): no position of a room has two values, unless its clients were notified, and no
+//! node replaces a missing file with an empty one.
 
 use std::collections::BTreeMap;
 
@@ -71,6 +72,12 @@ impl Checker for History {
     fn check(&mut self, _: &Run, record: &Record) -> Result<(), String> {
         match record {
             Record::Client(user, event) => self.on_client(*user, event)?,
+            Record::FormattedAgain { node, shard, replica } => {
+                return Err(format!(
+                    "node {} has formatted the missing replica {} of shard {}",
+                    node.0, replica.0, shard.0
+                ));
+            }
             Record::End(snapshot) => self.at_end(snapshot)?,
             _ => {}
         }
