@@ -103,6 +103,11 @@ struct Claims {
 }
 
 impl Evidence {
+    /// The highest op that a replica has ever had.
+    pub(crate) fn highest_op(&self, place: Place) -> u64 {
+        self.held[place].head
+    }
+
     pub(crate) fn add_place(&mut self) {
         self.claims.push(Claims::default());
         self.bound.push((0, 0));
@@ -247,8 +252,8 @@ impl World<'_> {
     /// Reports the new claims of a frame between replicas. Frames to edges are exempt, because an edge uses
     /// the view only as a hint to find the primary.
     pub(crate) fn check_claim(&mut self, place: Place, to: Address, command: Command, bytes: &[u8]) {
-        if command == Command::Answer {
-            self.record_answer(place);
+        if self.has_agents() {
+            self.record_mirror_frame(place, to, command, bytes);
         }
         if self.processes[place].disk.is_none() || matches!(to, Address::Edge(_)) || self.is_copying(place) {
             return;

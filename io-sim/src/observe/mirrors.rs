@@ -7,13 +7,20 @@ use tigerchat_core::fork;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::sealing::{Sealer, Sealing};
 use tigerchat_core::store::superblock::Superblock;
-use tigerchat_core::types::ReplicaId;
+use tigerchat_core::types::{Address, ReplicaId};
 use tigerchat_core::vsr::replica::Status;
 use tigerchat_core::wire::entry::Digest;
+use tigerchat_core::wire::frame::{Command, FrameHeader};
+use zerocopy::FromBytes as _;
 
 use super::record::Record;
 use crate::world::World;
 use crate::world::network::Place;
+
+/// The config number of a frame to a mirror.
+const OUTSIDE: u32 = u32::MAX;
+/// The flag of a `prepare` whose entry is committed.
+const COMMITTED: u16 = 4;
 
 /// `forks` is the number of the shard's forks, and so names one of its logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +50,17 @@ pub enum MirrorEvent {
     Copied {
         forks: usize,
         op: u64,
+    },
+    /// The operator is told of a copied op or a lag. `holders` are the mirrors that have answered, and have had that op.
+    Status {
+        copied: u64,
+        holders: usize,
+        members: usize,
+    },
+    /// A member has sent a mirror an entry as committed, although no member has executed it.
+    SentUncommitted {
+        op: u64,
+        by: ReplicaId,
     },
     /// A replica runs on a log that continues the one before it from this op.
     Forked {
@@ -193,7 +211,34 @@ impl World<'_> {
         Some(StoredLog { of, is_mirror, forks, head: self.stored_head(place), forked_at })
     }
 
-    pub(crate) fn record_answer(&mut self, place: Place) {
+    /// Observes a frame that is being sent, if it is a mirror's answer or an entry for a mirror.
+    pub(super) fn record_mirror_frame(&mut self, place: Place, to: Address, command: Command, bytes: &[u8]) {
+        match command {
+            Command::Answer => self.record_answer(place),
+            // The edges' subscriptions may be from before the separation.
+            Command::Committed if to == Address::Edge(self.console_id()) => self.record_answer(place),
+            Command::Prepare => self.record_sent_entry(place, bytes),
+            _ => {}
+        }
+    }
+
+    fn record_sent_entry(&mut self, place: Place, bytes: &[u8]) {
+        let Ok((frame, _)) = FrameHeader::ref_from_prefix(bytes) else { return };
+        if frame.config.get() != OUTSIDE || frame.flags.get() & COMMITTED == 0 {
+            return;
+        }
+
+        let (shard, by) = self.key_at(place);
+        let op = frame.op.get();
+        let member = self.replica(place).filter(|it| !it.is_mirror() && it.observe().commit < op);
+        // What a new shard has inherited was executed by its source.
+        let entry = member.and_then(|it| it.header(op)).filter(|it| it.shard == shard.0);
+        if entry.is_some_and(|it| !self.has_executed(self.history_at(place), &it)) {
+            self.record(Record::Mirror(shard, MirrorEvent::SentUncommitted { op, by }));
+        }
+    }
+
+    fn record_answer(&mut self, place: Place) {
         if let Some(at) =
             self.cluster.seen.separated_at.filter(|_| self.replica(place).is_some_and(|it| it.is_mirror()))
         {

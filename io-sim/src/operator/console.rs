@@ -35,6 +35,12 @@ pub(crate) struct Console<'a, 'w> {
     sessions: BTreeMap<ShardId, OperatorSession>,
 }
 
+impl World<'_> {
+    pub(crate) fn console_id(&self) -> EdgeId {
+        self.links.as_ref().map_or(CLIENT, |links| links.operator_id(Operator::Console))
+    }
+}
+
 impl<'a, 'w> Console<'a, 'w> {
     pub(crate) fn new(world: &'a mut World<'w>, nodes: &[Place]) -> Self {
         let random = Random::new(world.cluster.setup.seed, "console", world.now.0);
@@ -102,7 +108,7 @@ impl<'a, 'w> Console<'a, 'w> {
     fn poll(&mut self, shard: ShardId, command: &[u8]) -> Option<Outcome> {
         let primary = self.primary(shard)?;
         let host = self.world.host_of(primary);
-        let client = self.world.links.as_ref().map_or(CLIENT, |links| links.operator_id(Operator::Console));
+        let client = self.world.console_id();
         let session = self.sessions.entry(shard).or_insert_with(|| OperatorSession::of(client));
 
         match session.next(self.world.replica(primary)?.sessions()) {

@@ -79,17 +79,33 @@ impl World<'_> {
             digest: RequestHeader::digest_of(commands).into(),
         };
         let payload = [header.as_bytes(), commands].concat();
-        let pool = Pool::new(&[Class { size: payload.len().next_multiple_of(512), count: 1 }]);
-        let mut draft = pool.draft(payload.len()).expect("its only buffer");
-        draft.extend(&payload).expect("a command is short");
-        let shard = self.shard_at(primary);
-        let header = FrameHeader::new(Command::Request, self.config.cluster, shard);
-        let mut frame = Frame { header, payload: Some(draft.seal()) };
-        let to = Address::Replica { shard, replica: self.id_at(primary) };
-        frame.seal(Address::Edge(operator.client), to, 1, self.events);
-        let bytes = [frame.header.as_bytes(), frame.body()].concat();
         let other = self.core.iter().copied().find(|place| *place != primary);
         let via = other.filter(|_| self.network.is_cut(via, primary)).unwrap_or(via);
-        self.send(via, to, Command::Request, bytes.into());
+        self.send_operator_frame(operator.client, via, primary, Command::Request, &payload);
+    }
+
+    /// Sends an edge's frame to a replica, over the links of `via`.
+    pub(crate) fn send_operator_frame(
+        &mut self,
+        client: EdgeId,
+        via: Place,
+        replica: Place,
+        command: Command,
+        payload: &[u8],
+    ) {
+        let pool = Pool::new(&[Class { size: payload.len().max(1).next_multiple_of(512), count: 1 }]);
+        let payload = (!payload.is_empty()).then(|| {
+            let mut draft = pool.draft(payload.len()).expect("its only buffer");
+            draft.extend(payload).expect("the buffer has its size");
+            draft.seal()
+        });
+
+        let shard = self.shard_at(replica);
+        let mut frame = Frame { header: FrameHeader::new(command, self.config.cluster, shard), payload };
+        let to = Address::Replica { shard, replica: self.id_at(replica) };
+        frame.seal(Address::Edge(client), to, 1, self.events);
+
+        let bytes = [frame.header.as_bytes(), frame.body()].concat();
+        self.send(via, to, command, bytes.into());
     }
 }

@@ -59,8 +59,8 @@ impl World<'_> {
         let mut split = None;
         match random.below(8) {
             0..=2 if mix.does(Operation::Split) => split = self.split_partly(random),
-            3..=6 if mix.does(Operation::Switch) => self.hand_over_all()?,
-            7 => {
+            3..=5 if mix.does(Operation::Switch) => self.hand_over_all()?,
+            6 | 7 => {
                 self.fall_behind(random);
                 self.watch_mirrors(random.duration(&(Duration::ZERO..=APART_MAX)));
             }

@@ -11,6 +11,10 @@ use tigerchat_core::directory::{
     Directory, NodeState, Placed, RegionRequest, Request, ShardCopy, ShardEntry,
 };
 use tigerchat_core::shard::map::DIRECTORY;
+use tigerchat_core::vsr::replica::Replica;
+use tigerchat_core::wire::chat::Query;
+use tigerchat_core::wire::frame::Command;
+use tigerchat_core::wire::rooms::Asker;
 
 use super::stages::links_across;
 use crate::faults::mix::Operation;
@@ -19,16 +23,28 @@ use crate::observe::mirrors::MirrorEvent;
 use crate::observe::record::{Fault, Record};
 use crate::run::operations::LOOK;
 use crate::workload::notices::Notice;
+use crate::workload::residents::BACKEND;
 use crate::world::World;
 use crate::world::network::Place;
-use crate::world::random::Random;
+use crate::world::random::{Ppm, Random};
 
 /// The one-way delays between the regions. A log here is so short that it could wrap in each longer round trip.
 const DELAYS_MS: [u64; 4] = [1, 20, 40, 75];
 /// Mirrors refuse reads after 5 s without contact.
-const CUT_FOR: RangeInclusive<Duration> = Duration::from_secs(3)..=Duration::from_secs(8);
+const CUT_FOR: RangeInclusive<Duration> = Duration::from_secs(4)..=Duration::from_secs(8);
 const RECONNECTED_WITHIN: Duration = Duration::from_millis(500);
 const TAKEN_BACK_WITHIN: Duration = Duration::from_secs(1);
+/// After this time without contact, no mirror may accept a read.
+const STALE_AFTER: Duration = Duration::from_millis(5_500);
+/// The chance that `region status` gets no answer from a node.
+const STATUS_MISSES_NODE: Ppm = 150_000;
+/// The chance that a switch is interrupted at its first handover, if that comes within `SEALED_WITHIN`.
+const INTERRUPTED: Ppm = 600_000;
+const SEALED_WITHIN: Duration = Duration::from_secs(3);
+/// Long enough for the old members to elect a primary, and for their edges to find it.
+const INTERRUPTED_FOR: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_millis(1_500);
+/// The chance that the old region's frames still arrive during that time.
+const ONE_WAY: Ppm = 500_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Region {
@@ -119,9 +135,9 @@ impl World<'_> {
         let old = self.active_region();
         self.announce(Notice::Begun(Operation::Switch));
         match random.below(8) {
-            0 => self.fall_behind(random),
-            1 => self.add_shard()?,
-            2 | 3 => {
+            0..=2 => self.fall_behind(random),
+            3 => self.add_shard()?,
+            4 | 5 => {
                 self.begin_switch(old.other())?;
                 self.watch_mirrors(random.duration(&(Duration::ZERO..=TAKEN_BACK_WITHIN)));
                 self.begin_switch(old)?;
@@ -131,9 +147,38 @@ impl World<'_> {
         }
 
         self.begin_switch(old.other())?;
+        if random.chance(INTERRUPTED) {
+            self.interrupt_handover(old, random);
+        }
         self.await_regions()?;
         self.end_operation(Operation::Switch, None);
         Some(())
+    }
+
+    /// Restarts the first primary that commits a handover, while its region cannot learn that the mirrors have taken over.
+    /// The old members then change views, and must stay sealed.
+    fn interrupt_handover(&mut self, old: Region, random: &mut Random) {
+        let machines = self.machines_in(old);
+        let files = Vec::from_iter(self.nodes_in(old).into_iter().flat_map(|it| self.files_on(it)));
+        let first_sealed = |world: &Self| {
+            files.iter().copied().find(|file| world.replica(*file).is_some_and(Replica::is_sealed))
+        };
+        self.run_while(self.now.after(SEALED_WITHIN), |world| first_sealed(world).is_none());
+        let Some(primary) = first_sealed(self) else { return };
+
+        let mut links = links_across(&machines, &self.machines_in(old.other()));
+        if random.chance(ONE_WAY) {
+            links.retain(|(_, to)| machines.contains(to));
+        }
+
+        self.record(Record::Fault {
+            fault: Fault::Partition,
+            what: "between the regions, at a handover".into(),
+        });
+        self.network.set_broken(&links, true);
+        self.crash_and_restart_now(self.host_of(primary), false);
+        self.watch_mirrors(random.duration(&INTERRUPTED_FOR));
+        self.network.set_broken(&links, false);
     }
 
     /// Asks for a switch until the directory has it. The operator repeats a command that has given up.
@@ -208,11 +253,24 @@ impl World<'_> {
             return;
         }
 
-        let observed = self.survey(&Vec::from_iter(0..self.nodes()));
+        let mut random = Random::new(self.cluster.setup.seed, "region status", self.now.0);
+        let reached = Vec::from_iter((0..self.nodes()).filter(|_| !random.chance(STATUS_MISSES_NODE)));
+        let observed = self.survey(&reached);
+
         for shard in directory.data_shards() {
             let forks = directory.forks_of(shard.id).len();
-            let op = ShardCopy::of(&directory, &observed, shard).copied;
-            self.record(Record::Mirror(shard.id, MirrorEvent::Copied { forks, op }));
+            let ShardCopy { copied, lag, .. } = ShardCopy::of(&directory, &observed, shard);
+            self.record(Record::Mirror(shard.id, MirrorEvent::Copied { forks, op: copied }));
+            if copied == 0 && lag.is_none() {
+                continue;
+            }
+
+            let mirrors =
+                directory.mirrors_of(shard.id).iter().filter(|it| observed.nodes.contains_key(&it.node));
+            let files = mirrors.filter_map(|it| self.guest(it.node.0.into(), (shard.id, it.id)));
+            let holders = files.filter(|it| self.evidence.highest_op(*it) >= copied).count();
+            let members = shard.staying().count();
+            self.record(Record::Mirror(shard.id, MirrorEvent::Status { copied, holders, members }));
         }
     }
 
@@ -236,13 +294,34 @@ impl World<'_> {
         self.record(Record::Fault { fault: Fault::Partition, what: "between the regions".into() });
         self.network.set_broken(&links, true);
         self.cluster.seen.separated_at = Some(self.now);
-        self.watch_mirrors(random.duration(&CUT_FOR));
+        let cut_for = random.duration(&CUT_FOR);
+        self.watch_mirrors(cut_for);
 
         // Clients of the standby are waiting for their writes, and read again only when they reconnect.
         self.reconnect_clients();
         self.watch_mirrors(RECONNECTED_WITHIN);
+        if cut_for + RECONNECTED_WITHIN >= STALE_AFTER {
+            self.read_from_mirrors(random);
+            self.watch_mirrors(LOOK);
+        }
+
         self.network.set_broken(&links, false);
         self.cluster.seen.separated_at = None;
+    }
+
+    /// Sends each mirror a query or a subscription from its own machine, whether or not an edge would ask it.
+    fn read_from_mirrors(&mut self, random: &mut Random) {
+        let history = Query::History { tenant: BACKEND.tenant, room: "unknown", from: 1, limit: 1 };
+        let mut query = Vec::<u8>::new();
+        Asker::TRUSTED.encode(&mut query).and(history.encode(&mut query)).expect("a Vec is never full");
+        let reads: [(Command, &[u8]); 2] = [(Command::Query, &query), (Command::Follow, &[])];
+
+        let nodes = self.nodes_in(self.active_region().other());
+        let files = nodes.into_iter().flat_map(|it| self.files_on(it));
+        for mirror in Vec::from_iter(files.filter(|it| self.is_copying(*it))) {
+            let (command, payload) = *random.pick(&reads);
+            self.send_operator_frame(self.console_id(), self.host_of(mirror), mirror, command, payload);
+        }
     }
 
     fn add_shard(&mut self) -> Option<()> {

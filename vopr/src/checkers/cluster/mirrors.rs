@@ -125,6 +125,12 @@ impl Shard {
                 self.copied.entry(forks).and_modify(|highest| *highest = op.max(*highest)).or_insert(op);
                 Ok(())
             }
+            MirrorEvent::Status { copied, holders, members } => require(2 * holders > members, || {
+                format!("the status shows a copy through op {copied}, from {holders} of {members} mirrors")
+            }),
+            MirrorEvent::SentUncommitted { op, by } => {
+                Err(format!("member {} has sent op {op} to a mirror before its commit", by.0))
+            }
             MirrorEvent::Forked { forks, op } => self.check_fork(forks, op),
             MirrorEvent::Sealed { forks, op, by } => {
                 self.seals.insert((forks, by), op);
