@@ -6,13 +6,13 @@ use tigerchat_core::directory::{
 };
 use tigerchat_core::types::{Instant, TenantId};
 
-use crate::faults::cluster::{EXISTING, Setup};
+use crate::faults::cluster::{EXISTING, REPLICAS, Setup};
 use crate::observe::record::Record;
 use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::Random;
 
-/// The node that may hold the release, and whose key is rotated.
+/// The node whose key is rotated.
 const NODE: Place = 0;
 const EDGE_KEYS: [[u8; 32]; 2] = [[1; 32], [5; 32]];
 const OPERATOR_KEY: [u8; 32] = [2; 32];
@@ -32,10 +32,15 @@ impl Setup {
         self.migrates() && is_early && Random::new(self.seed, "held release", 0).chance(500_000)
     }
 
+    /// The node that may hold the release. Often another one coordinates, and knows of the hold only from heartbeats.
+    fn release_holder(&self) -> Place {
+        Random::new(self.seed, "held release", 1).index(REPLICAS)
+    }
+
     pub(crate) fn profile(&self, place: Place, now: Instant) -> Profile {
         let mut profile = Profile::default();
-        (profile.name, profile.holds_release) =
-            (format!("n{place}"), place == NODE && self.holds_release(now));
+        profile.name = format!("n{place}");
+        profile.holds_release = self.holds_release(now) && place == self.release_holder();
         profile.keys = vec![KnownKey { name: "operator".into(), node: None, key: OPERATOR_KEY }];
         profile.tenants = Some(self.configured().map(|tenant| (tenant, tenant_keys(1))).collect());
         profile
@@ -70,10 +75,11 @@ impl Setup {
 impl World<'_> {
     /// Records that the release is held, or reloads the node once it is not.
     pub(crate) fn follow_hold(&mut self) {
-        let profile = self.cluster.setup.profile(NODE, self.now);
+        let holder = self.cluster.setup.release_holder();
+        let profile = self.cluster.setup.profile(holder, self.now);
         if profile.holds_release {
-            self.record(Record::ReleaseHeld(NodeId(NODE as u16)));
-        } else if let Some(agent) = self.agent_mut(NODE) {
+            self.record(Record::ReleaseHeld(NodeId(holder as u16)));
+        } else if let Some(agent) = self.agent_mut(holder) {
             agent.set_profile(profile);
         }
     }
