@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tigerchat_core::directory::{ShardCopy, balancer};
 use tigerchat_core::types::Instant;
+use tigerchat_core::wire::frame::Command;
 
 use crate::faults::FrameFaults;
 use crate::faults::cluster::{EXISTING, LaterPhase};
@@ -24,6 +25,8 @@ const REST: Duration = Duration::from_secs(75);
 const OUTAGE: Duration = Duration::from_millis(2_500);
 /// The chance of each frame fault while clients subscribe for the last time, and for how long.
 const LAST_FRAME_FAULTS: (Ppm, Duration) = (30_000, Duration::from_millis(100));
+/// The chance that the edges' new filters reach the replicas only after that time.
+const LATE_FILTERS: Ppm = 500_000;
 /// Longer than the balancer bars a first transfer.
 const QUIET: Duration = Duration::from_secs(3);
 /// A mirror that lags by more is still catching up, although it may count as current for some seconds.
@@ -72,8 +75,12 @@ impl World<'_> {
             truncate: 0,
             reorder: true,
         }));
+        if self.random.chance(LATE_FILTERS) {
+            self.held_frames.hold(Command::Follow, (0..self.processes.len()).collect());
+        }
         self.finish_residents();
         self.run_for(time);
+        self.release_frames();
         self.network.heal_all();
         self.settle_cluster();
         self.enter(Phase::Quiet);
