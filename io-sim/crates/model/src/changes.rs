@@ -181,6 +181,14 @@ impl Consumer {
         self.read_through = Floors(shards.ops().0.into_keys().map(inherited).collect());
     }
 
+    /// The newest cursor that must continue, the newest that may, and the oldest that must not. They are nearest to a fork.
+    pub(crate) fn around_fork(consumers: &[Self]) -> impl Iterator<Item = &Self> {
+        let valid = consumers.iter().rfind(|it| it.validity == Validity::Valid);
+        let unknown = consumers.iter().rfind(|it| it.validity == Validity::Unknown);
+        let void = consumers.iter().find(|it| it.validity == Validity::Void);
+        [valid, unknown, void].into_iter().flatten()
+    }
+
     pub(crate) fn check_cursor(&self, refusals: &mut Refusals) {
         refusals.when(self.validity == Validity::Void, "cluster_replaced");
         refusals.perhaps(self.validity == Validity::Unknown, "cluster_replaced");

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::auditor::Auditor;
 use crate::call::{Call, When};
+use crate::changes::Consumer;
 use crate::forks::Loss;
 use crate::forks::uncompared::Uncompared;
 use crate::generator::{Generator, attachments};
@@ -112,7 +113,8 @@ pub(crate) fn audit(setup: &Setup, auditor: &Auditor, generator: &mut Generator)
     calls.extend(read_users(state, generator));
     calls.extend(losses().flat_map(|loss| resume_subscriptions(loss, generator)));
 
-    for consumer in sample(generator, Vec::from_iter(&auditor.consumers), CURSORS_MAX) {
+    let sampled = sample(generator, Vec::from_iter(&auditor.consumers), CURSORS_MAX);
+    for consumer in Consumer::around_fork(&auditor.consumers).chain(sampled) {
         let members =
             json!({"after": consumer.cursor, "prefix": consumer.prefix, "global": consumer.is_global});
         calls.push(call("changes", members));
@@ -302,7 +304,13 @@ pub(crate) fn restrictions(setup: &Setup, state: &State, generator: &mut Generat
             "" => call("users", json!({"users": [change.text("user")]})),
             room => call("room_info", json!({"room": room})),
         };
+        let adds_entry = matches!(change.method, "publish" | "member_set" | "member_remove");
         calls.extend([linearizable(read), change]);
+
+        // The fork must void a cursor that includes the lost entry.
+        if adds_entry {
+            calls.push(call("changes", json!({"after": "now"})));
+        }
     }
     probes(calls).collect()
 }
