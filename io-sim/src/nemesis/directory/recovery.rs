@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tigerchat_core::directory::Request;
-use tigerchat_core::shard::map::DIRECTORY;
+use tigerchat_core::directory::agent::Agent;
 use tigerchat_core::types::{ShardId, TenantId};
 
 use crate::faults::mix::Operation;
@@ -22,8 +22,6 @@ use crate::world::random::{Ppm, Random};
 const APART_MAX: Duration = Duration::from_secs(1);
 /// The chance that the nodes are lost in the middle of a split, in a run that has splits.
 const DURING_SPLIT: Ppm = 300_000;
-/// The chance that the lost nodes add a shard, if one of them coordinates.
-const ADDS_SHARD: Ppm = 300_000;
 /// The chance that the lost nodes stop, and that one of those returns without its data.
 const STOP: Ppm = 700_000;
 const WIPED: Ppm = 300_000;
@@ -34,6 +32,10 @@ const BACKUP_AGE_MAX: Duration = Duration::from_millis(500);
 const UNREADABLE: Ppm = 300_000;
 /// The chance that the operator reaches the standby region, if the lost nodes have stopped.
 const REACHES_MIRRORS: Ppm = 500_000;
+/// The chance that the lost nodes add a shard, in a run that allows it.
+const ADDS_SHARD: Ppm = 600_000;
+/// The wait for their coordinator. It must end while the other node still counts as live.
+const ELECTION_MAX: Duration = Duration::from_secs(1);
 /// Their clients, like the residents, can continue without any of their data.
 const MODEL_TENANTS: [TenantId; 2] = [TenantId(4), TenantId(5)];
 
@@ -58,13 +60,13 @@ impl World<'_> {
 
         self.record(Record::Fault { fault: Fault::LostQuorum, what: format!("machines {lost:?}") });
         self.separate(&lost, &kept);
-        if !meets_split && random.chance(ADDS_SHARD) {
-            self.add_lost_shard(lost);
-        }
         let mut rescue = self.begin_rescue(kept.clone());
         rescue.unreadable = self.choose_unreadable(&backup, random);
         rescue.backup = backup;
 
+        if kept.len() == 1 && random.chance(ADDS_SHARD) {
+            self.add_lost_shard(lost);
+        }
         if let Some(moderation) = &mut moderation {
             moderation.restrict(&mut Console::new(self, &lost));
         }
@@ -95,21 +97,21 @@ impl World<'_> {
         split.map_or(Some(()), |split| self.finish_split(split))
     }
 
-    /// Leaves files on the lost nodes that the recovered directory does not list.
+    /// Asks the lost nodes for a shard, once. They then have files that the recovered directory does not list.
     fn add_lost_shard(&mut self, lost: [Place; 2]) {
-        let directory = self.cluster.seen.directory.clone();
-        let Some(host) = self.newest_coordinator().filter(|it| lost.contains(it)) else { return };
-        let voters = &directory.shards[&DIRECTORY].replicas;
-        let has_quorum = lost.iter().all(|node| voters.iter().any(|it| Place::from(it.node.0) == *node));
-        // A standby region would keep the change.
-        if !has_quorum || directory.standby().is_some() {
+        // A split or a switch would give out the id again, and the checkers would take both shards for one.
+        if self.cluster.setup.splits > 0 || self.cluster.setup.standby_nodes > 0 {
             return;
         }
 
-        let sizes = directory.data_shards().next().expect("shard 1 stays").sizes.clone();
-        if let Err(refusal) = self.request_at(host, &Request::AddShards { count: 1, sizes }) {
-            self.record(Record::Note(format!("the lost nodes add no shard: {refusal}")));
-        }
+        let coordinator =
+            |world: &Self| lost.into_iter().find(|it| world.agent(*it).is_some_and(Agent::coordinates));
+        self.run_while(self.now.after(ELECTION_MAX), |world| coordinator(world).is_none());
+        let Some(host) = coordinator(self) else { return };
+
+        let sizes = self.agent(host).expect("it coordinates").config().sizes.clone();
+        let answer = self.request_at(host, &Request::AddShards { count: 1, sizes });
+        self.record(Record::Note(format!("the lost nodes are asked for a shard: {answer:?}")));
     }
 
     /// Two nodes, which have the quorum of a tenant's shard if possible.
