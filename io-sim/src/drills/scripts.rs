@@ -47,7 +47,7 @@ const KILL_DURING_WRITE: &[Step] =
     &[HoldFlush(Zone::Superblock, &[1]), Wait(1, 12), Crash(&[1]), Release, Start(&[1]), Wait(20, 60)];
 
 /// A seed selects its script by index, so the order matters.
-pub(super) const SCRIPTS: [Script; 32] = [
+pub(super) const SCRIPTS: [Script; 33] = [
     // A deposed primary has a longer log than the next view, and is needed for the view after that (H01).
     Script {
         name: "longer-and-older",
@@ -751,6 +751,30 @@ pub(super) const SCRIPTS: [Script; 32] = [
             InjectFaults(90),
             Release,
             InjectFaults(150),
+        ],
+    },
+    // A replica restarts before its truncated entries are overwritten, and is needed for the next view (H25).
+    Script {
+        name: "restart-after-truncation",
+        shape: crowd,
+        victim: None,
+        steps: &[
+            Note(0),
+            Partition(&[0], &[1, 2]),
+            Until(Head(0, 3)),
+            DropFrames(&[Command::Request]),
+            Until(NewLeader),
+            Reconnect,
+            Until(Beyond(0)),
+            Note(1),
+            Until(NormalAt(0, 0)),
+            Wait(5, 20),
+            Crash(&[0]),
+            DropFrames(&[]),
+            Until(Committed(1)),
+            CrashForever(1),
+            Start(&[0]),
+            Wait(50, 300),
         ],
     },
 ];
