@@ -138,9 +138,11 @@ pub(crate) fn audit(setup: &Setup, auditor: &Auditor, generator: &mut Generator)
     }
     calls.extend(continuations::choose(setup, state, generator));
 
+    // Each token is the newest that its user's or the tenant's revocation ends.
+    let tenant_before = state.revoked.get("").copied().unwrap_or(0);
     let logins = state.revoked.iter().map(|(user, before)| Probe::Login {
         subject: if user.is_empty() { "anyone".into() } else { user.clone() },
-        issued: before - 1,
+        issued: tenant_before.max(*before) - 1,
     });
     logins.chain(probes(calls)).collect()
 }

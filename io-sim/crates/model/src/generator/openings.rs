@@ -23,6 +23,8 @@ const ROOMS: [&str; STATES.len()] =
     ["api.a", "api.b", "api.c", "api.d", "api.e", "api.f", "api.g", "api.h", "api.i"];
 /// The openings of a scene that awaits operations. Each lengthens the audits.
 const BEFORE_OPERATIONS: usize = 7;
+/// The percentage of short openings that are [`revocations`], where the model can judge them.
+const WITH_REVOCATIONS: u64 = 15;
 /// The number and the length of messages that fill more than a page.
 const LONG_MESSAGES: usize = 8;
 const LONG_TEXT: usize = 700;
@@ -116,10 +118,22 @@ fn people(script: &mut Writer<'_>) {
         call_as(bob, "block", json!({"user": cy})),
     ]);
 
-    if script.setup.skew.is_some() && !script.setup.has_full_revocations {
+    if can_revoke(script.setup) {
         script.calls.push(call("revoke", json!({"user": eve})));
     }
     script.calls.push(call("changes", json!({"after": "start"})));
+}
+
+fn can_revoke(setup: &Setup) -> bool {
+    setup.skew.is_some() && !setup.has_full_revocations
+}
+
+/// The users log in again during the conversation, so only the second of their two revocations ends those tokens.
+fn revocations(script: &mut Writer<'_>) {
+    let [ada, bob, cy, ..] = script.users();
+    script.calls.extend([ada, bob, cy].map(|user| call("revoke", json!({"user": user}))));
+    conversation(script);
+    script.calls.push(call("revoke", json!({"all": true})));
 }
 
 fn encryption(script: &mut Writer<'_>) {
@@ -235,7 +249,13 @@ impl Generator {
     pub(crate) fn short_opening(&mut self, setup: &Setup) -> Vec<Call> {
         // Few seeds have peers.
         let is_global = setup.regions.is_some() && self.percent(50);
-        let opening = if is_global { global } else { self.pick(&[&STATES[..], &LIMITS[..]].concat()) };
+        let opening = if is_global {
+            global
+        } else if can_revoke(setup) && self.percent(WITH_REVOCATIONS) {
+            revocations
+        } else {
+            self.pick(&[&STATES[..], &LIMITS[..]].concat())
+        };
         self.write_opening(setup, opening, ROOMS[1])
     }
 
