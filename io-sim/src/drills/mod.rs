@@ -13,6 +13,7 @@ mod scripts;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tigerchat_core::machine::Machine as _;
 use tigerchat_core::shard::membership::Change;
 use tigerchat_core::types::{Address, Instant, ReplicaId};
 use tigerchat_core::vsr::replica::Status;
@@ -129,6 +130,8 @@ enum Condition {
     Transferring(Place),
     /// It uses a newer membership than the noted one.
     Members(Place),
+    /// Its grid has no space for messages.
+    GridFull(Place),
 }
 
 /// The script of a drill.
@@ -438,6 +441,9 @@ impl World<'_> {
                 is(place, &|now| of(other).is_some_and(|other| now.checkpoint > other.checkpoint))
             }
             Condition::Transferring(place) => is(place, &|now| now.transferring),
+            Condition::GridFull(place) => {
+                self.replica(place).is_some_and(|it| it.machine().forest().is_full())
+            }
             Condition::Members(place) => {
                 self.replica(place).is_some_and(|one| one.members().number > self.drill.noted.members)
             }

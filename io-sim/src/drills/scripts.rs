@@ -5,7 +5,7 @@ use std::time::Duration;
 use tigerchat_core::wire::frame::Command;
 
 use super::Condition::{
-    Ahead, AtEnd, Beyond, Committed, Head, Knows, Members, NewLeader, NormalAt, Transferring,
+    Ahead, AtEnd, Beyond, Committed, GridFull, Head, Knows, Members, NewLeader, NormalAt, Transferring,
 };
 use super::Step::{
     Change, CorruptEntry, CorruptState, Crash, CrashForever, Cut, DropFrames, FailReadsAfter, Hold,
@@ -38,6 +38,18 @@ fn crowd(drawn: &mut Drawn) {
     (drawn.shape.slot_sectors, drawn.shape.edges) = (2, 3);
 }
 
+/// Makes the load fill the grid, in which only the operator frees space.
+fn small_grid(drawn: &mut Drawn) {
+    crowd(drawn);
+    drawn.shape.wal_slots = 16;
+    drawn.shape.block_sectors = 1;
+    drawn.shape.spare_blocks = 120;
+    drawn.shape.room_messages = 0;
+    drawn.shape.room_age_s = 0;
+    drawn.keeping = Some(Duration::from_millis(30));
+    drawn.erasures = None;
+}
+
 fn of_replicas(drawn: &mut Drawn, replicas: u8, copies: u8) {
     (drawn.shape.replicas, drawn.shape.replication_quorum) = (replicas, copies);
 }
@@ -47,7 +59,7 @@ const KILL_DURING_WRITE: &[Step] =
     &[HoldFlush(Zone::Superblock, &[1]), Wait(1, 12), Crash(&[1]), Release, Start(&[1]), Wait(20, 60)];
 
 /// A seed selects its script by index, so the order matters.
-pub(super) const SCRIPTS: [Script; 33] = [
+pub(super) const SCRIPTS: [Script; 34] = [
     // A deposed primary has a longer log than the next view, and is needed for the view after that (H01).
     Script {
         name: "longer-and-older",
@@ -776,5 +788,12 @@ pub(super) const SCRIPTS: [Script; 33] = [
             Start(&[0]),
             Wait(50, 300),
         ],
+    },
+    // Users fill the grid, and a replica restarts while the operator frees space (H35).
+    Script {
+        name: "full-grid",
+        shape: small_grid,
+        victim: None,
+        steps: &[Wait(300, 400), Until(GridFull(1)), Wait(1, 20), Crash(&[1]), Start(&[1]), Wait(50, 300)],
     },
 ];
