@@ -171,11 +171,13 @@ fn immutable(script: &mut Writer<'_>) {
     script.user(bob, "erase", json!({"seq": CURRENT}));
 }
 
-/// The creation is repeated after the deletion.
+/// The deletion is the last change that a consumer gets. The creation is then repeated.
 fn deleted(script: &mut Writer<'_>) {
     let creation = json!({"idempotency_key": script.generator.unique("key")});
     script.backend("room_create", creation.clone());
+    script.calls.push(call("changes", json!({"after": "now"})));
     script.backend("room_delete", json!({"epoch": CURRENT, "expect_seq": CURRENT}));
+    script.calls.push(call("changes", json!({"after": CURRENT})));
     script.backend("room_create", creation);
 }
 
