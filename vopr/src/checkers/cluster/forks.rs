@@ -25,6 +25,8 @@ pub(super) struct Forks {
     /// Of the data shards, oldest first. A restore forks each of them.
     pub(super) all: Vec<Fork>,
     pub(super) restores: usize,
+    /// The number of forks before the last restore.
+    pub(super) before_restore: Option<usize>,
     /// The number of times that the directory's log has got a new group.
     pub(super) of_directory: usize,
     /// Each client's connection, and the entry that it has reported last.
@@ -45,6 +47,12 @@ impl Forks {
             }
             _ => {}
         }
+    }
+
+    /// Whether the client has reached a restored cluster since an entry, and so has forgotten the entry's floor.
+    pub(super) fn has_forgotten_floor(&self, user: User, entry: Origin) -> bool {
+        let since = entry.known_forks..self.origin(user).known_forks;
+        self.before_restore.is_some_and(|forks| since.contains(&forks))
     }
 
     /// The origin of the entry that this client is reporting.

@@ -58,7 +58,9 @@ impl Known {
                     format!("the rooms of {user} have one twice: {rooms:?}")
                 })?;
                 let is_owed = |(room, origin): &&(String, Origin)| {
-                    !listed.contains_key(room) && !run.may_be_lost(user.tenant, room, *origin)
+                    !listed.contains_key(room)
+                        && !run.may_be_lost(user.tenant, room, *origin)
+                        && !run.forks.has_forgotten_floor(user, *origin)
                 };
                 if let Some((room, _)) = self.expected.iter().find(is_owed).filter(|_| !is_partial) {
                     return Err(format!("the rooms of {user} lack {room}, but do not say `partial`"));

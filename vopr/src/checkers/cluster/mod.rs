@@ -138,6 +138,7 @@ impl Suite {
         match (fork.cause, fork.shard) {
             (Operation::Restore, DIRECTORY) => {
                 self.run.forks.restores += 1;
+                self.run.forks.before_restore = Some(self.run.forks.all.len());
                 self.checkers.iter_mut().for_each(|checker| checker.on_restore());
             }
             (Operation::Restore, shard) => self.run.forks.all.push(Fork::new(shard, fork.op, fork.cluster)),
