@@ -103,6 +103,12 @@ fn many(cli: &Cli, one: &(dyn Fn(u64) -> SeedResult + Sync)) -> bool {
     let began = Instant::now();
     let ran = if cli.merge.is_empty() { run_swarm(cli, &orders, &mut swarm, one) } else { 0 };
     let left = swarm.seeds_left().unwrap_or(0);
+    if left > 0
+        && !cli.merge.is_empty()
+        && let Some(seed) = swarm.first_seed_left()
+    {
+        eprintln!("the first seed that the journals lack is {seed}");
+    }
     let harvest = swarm.finish();
 
     let mut report = Report::new(args, &harvest, Floors::of(&args.plan), began.elapsed());

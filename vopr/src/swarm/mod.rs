@@ -154,6 +154,13 @@ impl Swarm {
         (end < u64::MAX).then(|| own_below(end) - own_below(start) - self.by_seed.len() as u64)
     }
 
+    /// The lowest seed that has no result.
+    #[must_use]
+    pub fn first_seed_left(&self) -> Option<u64> {
+        let is_own = |seed| self.part.is_none_or(|part| part.has(seed));
+        self.orders.seeds.clone().find(|seed| is_own(*seed) && !self.by_seed.contains_key(seed))
+    }
+
     /// Runs the seeds that have no result, like [`run`].
     pub fn run(
         &mut self,

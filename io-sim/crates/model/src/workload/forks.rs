@@ -150,6 +150,7 @@ impl Workload {
             let Some(attempt) = &mut self.clients[client].attempt else { continue };
             attempt.call.floors = Floors::default();
             if !attempt.call.sets_state() && self.auditor.uncompared.concern(&attempt.call) {
+                self.excuse("model-call-before-comparison");
                 self.give_up_call(client, now);
             }
         }
