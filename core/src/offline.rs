@@ -257,7 +257,8 @@ impl Stopped {
 }
 
 /// Reads the superblock zone and decodes it.
-pub(crate) fn open(read: &mut ReadAt<'_>) -> Result<(Vec<u8>, Superblock), ReadError> {
+#[doc(hidden)]
+pub fn open(read: &mut ReadAt<'_>) -> Result<(Vec<u8>, Superblock), ReadError> {
     let mut zone = vec![0; SUPERBLOCK_ZONE];
     if !read(0, &mut zone) {
         return Err(ReadError::Open(OpenError::TooShort));

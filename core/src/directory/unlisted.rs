@@ -8,7 +8,18 @@ use alloc::vec::Vec;
 use super::state::{Directory, NodeId, NodeState};
 use crate::shard::lineage::ForkPlan;
 use crate::shard::map::{DIRECTORY, FIRST_SHARD};
+use crate::shard::membership::Members;
 use crate::types::{ReplicaId, ShardId};
+
+impl ForkPlan {
+    /// Whether an unlisted file must be compared with this fork. A lost fork may have given out the same ids, so the id
+    /// decides only for a file that does not name its history yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_be_missed_by(&self, replica: ReplicaId, members: &Members) -> bool {
+        members.history.is_some() || replica < self.first
+    }
+}
 
 impl Directory {
     /// Whether a file in a node's folder is left over. This copy must be at least as new as the one that placed the file.
@@ -35,18 +46,13 @@ impl Directory {
         self.nodes.keys().any(|other| *other != node && self.lists(*other, shard, replica))
     }
 
-    /// The forks that an unlisted file may have missed. Unless it is [ahead](crate::fork::is_ahead) of them, it must be
-    /// settled, or `reconcile` would repeat the current history. `first_forks` are those from before the directory.
+    /// The forks that an unlisted file [may have missed](ForkPlan::may_be_missed_by). Unless it is ahead of them, it must
+    /// be settled, or `reconcile` would repeat the current history. `first_forks` are those from before the directory.
     ///
     /// `None` if the directory may have lost the whole shard. It has no fork then, so nothing of the file is repeated.
     #[doc(hidden)]
     #[must_use]
-    pub fn forks_after_unlisted(
-        &self,
-        shard: ShardId,
-        replica: ReplicaId,
-        first_forks: &[ForkPlan],
-    ) -> Option<Vec<ForkPlan>> {
+    pub fn forks_for_unlisted(&self, shard: ShardId, first_forks: &[ForkPlan]) -> Option<Vec<ForkPlan>> {
         let mut forks = Vec::from_iter(first_forks.iter().copied().filter(|plan| plan.fork.shard == shard));
         forks.extend(self.forks_of(shard));
 
@@ -55,9 +61,6 @@ impl Directory {
         if may_be_lost && forks.is_empty() {
             return None;
         }
-
-        // A replica that was added after a fork has not missed it, even if its file does not name its history yet.
-        forks.retain(|plan| replica < plan.first);
         Some(forks)
     }
 
@@ -98,23 +101,32 @@ mod tests {
     }
 
     #[test]
-    fn an_unlisted_file_is_compared_only_with_the_forks_after_its_replica() {
+    fn an_unlisted_file_is_compared_with_the_forks_of_its_shard() {
         let (mut directory, _) = cluster(&["", "", ""], 1);
         let without_forks = directory.clone();
         recover(&mut directory, DIRECTORY);
         recover(&mut directory, SHARD);
         let forks = directory.forks_of(SHARD);
-        let old = ReplicaId(0);
-        let new = forks[0].first;
 
-        assert_eq!(without_forks.forks_after_unlisted(SHARD, old, &[]), Some(Vec::new()));
-        assert_eq!(without_forks.forks_after_unlisted(SHARD, old, &forks), Some(forks.clone()));
-        assert_eq!(without_forks.forks_after_unlisted(SHARD, new, &forks), Some(Vec::new()));
-        assert_eq!(without_forks.forks_after_unlisted(ShardId(2), old, &forks), Some(Vec::new()));
+        assert_eq!(without_forks.forks_for_unlisted(SHARD, &[]), Some(Vec::new()));
+        assert_eq!(without_forks.forks_for_unlisted(SHARD, &forks), Some(forks.clone()));
+        assert_eq!(without_forks.forks_for_unlisted(ShardId(2), &forks), Some(Vec::new()));
 
-        assert_eq!(directory.forks_after_unlisted(SHARD, new, &[]), Some(Vec::new()));
-        assert_eq!(directory.forks_after_unlisted(SHARD, old, &[]), Some(forks));
-        assert_eq!(directory.forks_after_unlisted(ShardId(2), old, &[]), None);
+        assert_eq!(directory.forks_for_unlisted(SHARD, &[]), Some(forks));
+        assert_eq!(directory.forks_for_unlisted(ShardId(2), &[]), None);
+    }
+
+    #[test]
+    fn the_file_of_a_lost_fork_is_compared_with_a_fork_that_has_the_same_ids() {
+        let (mut directory, _) = cluster(&["", "", ""], 1);
+        recover(&mut directory, SHARD);
+        let current = directory.forks_of(SHARD)[0];
+        let mut lost = current;
+        lost.fork.id = ClusterId(98);
+
+        assert!(current.may_be_missed_by(lost.first, &lost.empty_members(1)));
+        assert!(current.may_be_missed_by(ReplicaId(0), &Members::unknown()));
+        assert!(!current.may_be_missed_by(current.first, &Members::unknown()));
     }
 
     #[test]

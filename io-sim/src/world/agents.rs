@@ -5,7 +5,6 @@ use std::time::Duration;
 use tigerchat_core::clock::NodeClock;
 use tigerchat_core::directory::agent::{Agent, IfMissing, Output};
 use tigerchat_core::directory::{DirectoryLog, NodeId, Order};
-use tigerchat_core::fork;
 use tigerchat_core::io::Fatal;
 use tigerchat_core::shard::lineage::ForkPlan;
 use tigerchat_core::shard::map::DIRECTORY;
@@ -13,6 +12,7 @@ use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId};
 use tigerchat_core::vsr::replica::ShardConfig;
 use tigerchat_core::wire::frame::Frame;
+use tigerchat_core::{fork, offline};
 
 use crate::faults::cluster::REPLICAS;
 use crate::observe::history::What;
@@ -220,7 +220,13 @@ impl World<'_> {
         self.record(Record::Note(format!("the directory does not list {key:?}")));
 
         let directory = self.agent(self.host_of(place)).expect("it runs").directory();
-        let forks = directory.forks_after_unlisted(key.0, key.1, &[]);
+        let mut forks = directory.forks_for_unlisted(key.0, &[]);
+        let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
+        let opened = offline::open(&mut |offset, into| disk.read_now(offset, into).is_ok());
+        if let (Some(forks), Ok((_, superblock))) = (&mut forks, opened) {
+            forks.retain(|plan| plan.may_be_missed_by(key.1, &superblock.members));
+        }
+
         if forks.is_some_and(|forks| !self.is_ahead_of(place, &forks)) {
             self.cluster.settled_files.insert(place);
         }

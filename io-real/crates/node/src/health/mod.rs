@@ -12,7 +12,7 @@ use tigerchat_core::directory::health::{Finding, Verdict};
 use tigerchat_runtime::json::object_of;
 use tigerchat_runtime::object;
 
-pub use self::abandoned::abandoned_files;
+pub use self::abandoned::{abandoned_files, forget_unlisted, report_unlisted};
 pub use self::own::Observer;
 pub(crate) use self::own::Own;
 pub use self::status::presence;

@@ -283,7 +283,7 @@ impl Hosting {
             }
             Output::SetAside { shard, replica } => self.push(Task::SetAside(shard, replica)),
             Output::SetUnlistedAside { shard, replica } => {
-                let forks = driver.agent.directory().forks_after_unlisted(shard, replica, &driver.forks);
+                let forks = driver.agent.directory().forks_for_unlisted(shard, &driver.forks);
                 self.push(Task::SetUnlistedAside(shard, replica, forks));
             }
             Output::Stop { shard, replica, deletes } => {

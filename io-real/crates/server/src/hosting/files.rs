@@ -18,7 +18,7 @@ use tigerchat_core::shard::lineage::{ForkPlan, MirrorTerms};
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
-use tigerchat_node::{capacity, data_file, recovery};
+use tigerchat_node::{capacity, data_file, health, recovery};
 use tigerchat_runtime::disk;
 use tigerchat_runtime::error::{Failure, numbered};
 use tracing::{error, info, warn};
@@ -190,6 +190,7 @@ impl Worker {
         let Start { ref config, members, if_missing, reusable_mirror, forks, as_mirror, lowest_release } =
             start;
         let path = &self.store.path(config.shard, config.replica);
+        health::forget_unlisted(path);
         if let (IfMissing::Fork(plan), true) = (&if_missing, data_file::is_absent(path)) {
             self.store.fork(plan, &forks, path)?;
         }
@@ -253,18 +254,34 @@ impl Worker {
             return;
         }
 
-        // This also fails if another process has the file open. The next start tries again.
-        let is_ahead = match self.store.is_ahead(path, forks.unwrap_or_default()) {
-            Ok(is_ahead) => is_ahead,
-            Err(error) => return warn!(file = %path.display(), "cannot set a data file aside: {error}"),
-        };
-
-        // `reconcile` would otherwise repeat the changes that the current history has made since its last fork.
-        let has_lost_nothing = forks.is_some() && !is_ahead;
-        if has_lost_nothing && let Err(error) = recovery::lost::mark_settled(path) {
-            return warn!(file = %path.display(), "cannot set a data file aside: {error}");
+        match self.settle_unless_ahead(path, replica, forks) {
+            Ok(()) => recovery::files::set_aside(path),
+            Err(error) => warn!(file = %path.display(), "cannot set a data file aside: {error}"),
         }
-        recovery::files::set_aside(path);
+
+        // The next start tries again.
+        if !data_file::is_absent(path) {
+            health::report_unlisted(path);
+        }
+    }
+
+    /// `reconcile` would otherwise repeat the changes that the current history has made since its last fork.
+    fn settle_unless_ahead(
+        &self,
+        path: &Path,
+        replica: ReplicaId,
+        forks: Option<&[ForkPlan]>,
+    ) -> Result<(), Failure> {
+        let members = data_file::superblock_of(path)?.members;
+        let mut compared = forks.unwrap_or_default().to_vec();
+        compared.retain(|plan| plan.may_be_missed_by(replica, &members));
+
+        // This also fails if another process has the file open.
+        let is_ahead = self.store.is_ahead(path, &compared)?;
+        if forks.is_some() && !is_ahead {
+            recovery::lost::mark_settled(path)?;
+        }
+        Ok(())
     }
 
     fn delete(&self, shard: ShardId, replica: ReplicaId, forks: &[ForkPlan]) {
