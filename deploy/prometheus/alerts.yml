@@ -291,6 +291,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} data files that erasures do not reach."
           runbook_url: docs/operating/health.md#abandoned-files
+      - alert: TigerChatClientsKnowLaterHistory
+        expr: rate(tigerchat_edge_later_history_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Clients of {{ $labels.instance }} claim a recovery or promotion that it does not know."
+          runbook_url: docs/operating/recovery.md#clients-know-a-later-history
       - alert: TigerChatStandbyLags
         expr: max by (job) (tigerchat_standby_mirrors_behind) > 0
         for: 2m

@@ -1,6 +1,7 @@
 //! The plan that gives a shard without a quorum a new group.
 //!
-//! Invariant: no recovery is planned or accepted while a quorum of the shard's voters answers.
+//! Invariant: no recovery is planned or accepted while a quorum of the shard's voters answers, unless that quorum
+//! commits it. Only the directory's own group can do so.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -132,6 +133,30 @@ impl Recovery {
         )
     }
 
+    /// Plans a later generation for a directory that has its quorum, so that edges stop waiting for a lost history. No shard
+    /// with rooms forks. `id` must be random.
+    #[doc(hidden)]
+    pub fn plan_later_generation(
+        directory: &Directory,
+        observed: &Observed,
+        id: ClusterId,
+        unix_seconds: u64,
+    ) -> Result<Self, Refusal> {
+        let no_quorum = || {
+            let cause = "--accept-older needs a directory that has its quorum: leave it out";
+            Refusal::new(ErrorCode::RecoveryImpossible, cause)
+        };
+        let entry = directory.shards.get(&DIRECTORY).filter(|it| directory.can_elect(observed, it));
+        let entry = entry.ok_or_else(no_quorum)?;
+        require_settled_regions(directory)?;
+
+        let host = entry.staying().find(|it| observed.live(it.node).is_some()).ok_or_else(no_quorum)?;
+        let first = (host.node, &Survivor::default());
+        let mut recovery = Self::place(directory, observed, (entry, id), first, unix_seconds)?;
+        recovery.plan.source = None;
+        Ok(recovery)
+    }
+
     /// The new group is in the source's region.
     pub(super) fn place(
         directory: &Directory,
@@ -202,6 +227,23 @@ impl Recovery {
             return Ok(None);
         }
         without_quorum(directory, observed, self.plan.fork.shard)?;
+        self.checked_change(directory).map(Some)
+    }
+
+    /// Like [`Self::resolve`], for a change that the directory's group commits. Its own recovery then follows all its changes.
+    pub(super) fn resolve_request(
+        &self,
+        directory: &Directory,
+        observed: &Observed,
+    ) -> Result<Option<Change>, Refusal> {
+        if self.plan.fork.shard == DIRECTORY && !directory.forks_of(DIRECTORY).contains(&self.plan) {
+            require_settled_regions(directory)?;
+            return self.checked_change(directory).map(Some);
+        }
+        self.resolve(directory, observed)
+    }
+
+    fn checked_change(&self, directory: &Directory) -> Result<Change, Refusal> {
         if let Some(node) = self.nodes.iter().find(|node| directory.is_lost(**node)) {
             let name = &directory.nodes[node].name;
             let cause =
@@ -212,8 +254,16 @@ impl Recovery {
         let change = self.clone().into_change();
         let cause = "the placement has changed since the recovery was planned: repeat the command";
         directory.clone().apply(&change).map_err(|_| Refusal::new(ErrorCode::RecoveryImpossible, cause))?;
-        Ok(Some(change))
+        Ok(change)
     }
+}
+
+fn require_settled_regions(directory: &Directory) -> Result<(), Refusal> {
+    if directory.shards.values().any(|shard| directory.is_displaced(shard)) {
+        let cause = "a switch or promotion is in progress: repeat the command when it has ended";
+        return Err(Refusal::new(ErrorCode::RecoveryImpossible, cause));
+    }
+    Ok(())
 }
 
 fn without_quorum<'a>(
@@ -227,5 +277,33 @@ fn without_quorum<'a>(
             Err(Refusal::new(ErrorCode::QuorumAnswers, format!("a quorum of shard {} answers", shard.0)))
         }
         Some(entry) => Ok(entry),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_generation_ends_the_wait_for_a_lost_fork_and_forks_no_rooms() {
+        let (mut directory, mut observed) = crate::directory::testing::cluster(&["", "", ""], 1);
+        for report in observed.nodes.values_mut().flat_map(|node| &mut node.report.replicas) {
+            report.quorum = 2;
+        }
+
+        let cluster = ClusterId(7);
+        let lost = [100, PROMOTED + 100].map(|it| directory.fork_rank_in(it).next_id(cluster, ClusterId(8)));
+        assert!(lost.iter().all(|id| directory.fork_rank().precedes(cluster, *id)));
+
+        let plan = |seen: &Observed| Recovery::plan_later_generation(&directory, seen, ClusterId(99), 101);
+        assert!(plan(&Observed::default()).is_err());
+        let recovery = plan(&observed).unwrap();
+        assert!(recovery.resolve(&directory, &observed).is_err(), "only the group may commit it");
+
+        let change = recovery.resolve_request(&directory, &observed).unwrap().unwrap();
+        directory.apply(&change).unwrap();
+        assert!(!lost.iter().any(|id| directory.fork_rank().precedes(cluster, *id)));
+        assert!(directory.lineage().forks().is_empty());
+        assert!(recovery.resolve_request(&directory, &observed).unwrap().is_none());
     }
 }

@@ -136,7 +136,7 @@ impl Request {
             Self::SetPeer(peer) => directory.resolve_peer(peer),
             Self::RemovePeer { name, keys } => directory.resolve_removal(name, keys),
             Self::SetTenant { id, name, keys } => directory.resolve_tenant(*id, name, keys),
-            Self::Recover(recovery) => recovery.resolve(directory, observed),
+            Self::Recover(recovery) => recovery.resolve_request(directory, observed),
             Self::Region { name, request } => {
                 Ok(request.resolve(name, directory, observed)?.map(|change| Change::Region { change }))
             }

@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::sync::atomic::Ordering;
 use core::time::Duration;
 
 use litemap::LiteMap;
@@ -271,6 +272,7 @@ impl Shards {
         let rank = env.routing.map().map(|map| map.fork_rank).unwrap_or_default();
         if rank.precedes(env.config.cluster, seen) {
             let cause = "the edge has yet to learn of the recovery or promotion with this cluster id";
+            env.later_history_refusals.fetch_add(1, Ordering::Relaxed);
             return Err(Refusal::because(ErrorCode::Behind, cause));
         }
 

@@ -198,6 +198,7 @@ fn h53_an_edge_whose_shards_answer_is_behind_a_later_fork_until_it_learns_of_it(
     assert_eq!(resume(&mut harness, &mut ada, &position, "chain"), "behind");
     let foreign = first_fork_of(ClusterId(CLUSTER.0 + 1));
     assert_eq!(connect(&mut harness, 3, foreign)["error"]["name"], "cluster_replaced");
+    assert_eq!(harness.edge(0).later_history_refusals(), 2);
 
     let now = harness.cluster.now;
     harness.edge(0).set_lineage(now, [Fork::new(ShardId(2), 0, later)].into_iter().collect());

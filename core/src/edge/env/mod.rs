@@ -4,6 +4,7 @@ mod clock;
 mod routing;
 
 use alloc::vec::Vec;
+use core::sync::atomic::AtomicU64;
 use core::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
@@ -72,6 +73,8 @@ pub(crate) struct Env {
     pub(crate) stats: EdgeStats,
     pub(crate) request_latency: Histogram,
     pub(crate) refusals: [u64; REGISTRY.len()],
+    /// Refusals of the id of a later fork. They are counted through a shared reference.
+    pub(crate) later_history_refusals: AtomicU64,
     lineage: Lineage,
     aligns_ticks: bool,
 }
@@ -101,6 +104,7 @@ impl Env {
             stats: EdgeStats::default(),
             request_latency: Histogram::default(),
             refusals: [0; REGISTRY.len()],
+            later_history_refusals: AtomicU64::new(0),
             lineage: Lineage::default(),
             aligns_ticks: false,
         }

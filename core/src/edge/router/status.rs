@@ -50,6 +50,13 @@ impl Edge {
         }
     }
 
+    /// How often a client has presented the id of a later fork. Any client can make one up, so this proves nothing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn later_history_refusals(&self) -> u64 {
+        self.env.later_history_refusals.load(core::sync::atomic::Ordering::Relaxed)
+    }
+
     /// Readiness: the session is registered, the primary is reachable and has a quorum, the feed has
     /// started, the revocations are loaded, and the edge is not draining. With a directory, one shard
     /// that answers is enough.

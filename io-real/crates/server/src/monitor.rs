@@ -1,5 +1,6 @@
 //! The metrics that a loop collects about itself, its replicas, its edge and its links.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use tigerchat_core::edge::Edge;
@@ -11,17 +12,25 @@ use tigerchat_node::metrics::{self, Snapshot, Value};
 use tigerchat_runtime::net::peers::Peers;
 use tigerchat_runtime::shard::SHARD;
 use tigerchat_runtime::work::Work;
+use tracing::warn;
 
 use super::front::host::Host;
 use super::hosting::Hosting;
 use super::hosting::seats::Seats;
 use super::outside::Outside;
 
+/// Any client can cause the warning about a later history, so it is not repeated sooner.
+const WARNING_PAUSE: Duration = Duration::from_secs(600);
+
 /// What a loop measures about itself between two reports.
 #[derive(Debug, Default)]
 pub(crate) struct Monitor {
     turns: Histogram,
     uptime: Duration,
+    /// The edge's refusals of a later history at the last report.
+    refusals: Cell<u64>,
+    /// The uptime from which they may be logged again.
+    next_warning: Cell<Duration>,
 }
 
 impl Monitor {
@@ -30,6 +39,17 @@ impl Monitor {
         self.turns.record(ended.saturating_sub(Duration::from_nanos(began.0)));
         self.uptime = ended;
         Work::Turn.count();
+    }
+
+    fn warn_of_later_history(&self, refusals: u64) {
+        let earlier = self.refusals.replace(refusals);
+        if refusals > earlier && self.uptime >= self.next_warning.get() {
+            self.next_warning.set(self.uptime + WARNING_PAUSE);
+            warn!(
+                "clients claim a recovery or promotion that this node does not know: if that lasts, and its history \
+                 is lost, see `tigerctl recover --accept-older`"
+            );
+        }
     }
 
     /// The current metrics of a loop that has only replicas. `ping` is how often they ping their peers.
@@ -67,7 +87,10 @@ impl Monitor {
         }
         replicas(&mut out, node, &outside.seats, hosting.ping);
         out.loops = hosting.metrics();
-        edge.into_iter().for_each(|it| metrics::collect_edge(&mut out, it));
+        if let Some(edge) = edge {
+            metrics::collect_edge(&mut out, edge);
+            self.warn_of_later_history(edge.later_history_refusals());
+        }
         links(&mut out, &outside.peers, hosting.dropped() + outside.front.as_ref().map_or(0, Host::dropped));
         let offset = Value::Seconds(tigerchat_runtime::clock::locked().offset_ms() as f64 / 1e3);
         out.add(

@@ -91,6 +91,11 @@ def test_differences_and_abandoned_files_alert_only_if_they_last(tmp_path):
     replay(tmp_path, [warning(*it, *end) for it in alerts.items() for end in [(False, "50m"), (True, "65m")]])
 
 
+def test_clients_of_a_later_history_alert_only_if_they_keep_waiting(tmp_path):
+    cases = [({"edge_later_history_total": "0+5x30"}, True), ({"edge_later_history_total": "0x10 5x20"}, False)]
+    replay(tmp_path, [warning("ClientsKnowLaterHistory", *it, "15m") for it in cases])
+
+
 def replay(tmp_path, cases):
     tests = tmp_path / "tests.yml"
     tests.write_text(yaml.dump({"rule_files": [str(DEPLOY / "prometheus/alerts.yml")], "tests": cases}))

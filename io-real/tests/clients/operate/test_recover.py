@@ -1,8 +1,13 @@
 """`tigerctl recover`, by the procedures of docs/operating/recovery.md."""
 
+import hashlib
+import struct
+import time
+
 import pytest
 
 from accidents import Fragile
+from clients import Chat
 from servers import wait_until
 
 
@@ -33,6 +38,29 @@ def test_the_survivor_continues_and_old_replicas_are_refused(tmp_path, shards):
         assert "connect" in site.call("b", "connect", cluster=cluster)
         site.publish_everywhere("four", 4, node="b")
         site.expect("one", "two", "three", "four")
+
+
+def test_an_older_copy_is_accepted_despite_its_quorum(tmp_path):
+    with Fragile(tmp_path / "cluster", shards=2) as site:
+        site.begin().heals()
+        # The id of the first fork of a promotion an hour ago.
+        rank = struct.pack(">5xBIH", 1, int(time.time()) - 3600, 1)
+        later = (rank + hashlib.sha256(bytes.fromhex(site.id) + rank).digest()[:4]).hex()
+
+        assert "--yes" in site.ctl("recover", "--accept-older", code=1)
+        chat = Chat(site["a"].socket_url())
+        with chat.socket:
+            assert chat.call("connect", token=site["a"].mint("ada"), cluster=later)["error"]["name"] == "behind"
+        wait_until("the refusal is counted", lambda: site["a"].metric("edge_later_history_total") == 1)
+        site.heals()
+
+        site.ctl("recover", "--accept-older", "--yes")
+        for name in "abc":
+            assert site.call(name, "connect", cluster=later)["error"]["code"] == 14008
+            assert "connect" in site.call(name, "connect", cluster=site.id)
+        site.publish_everywhere("three", 3)
+        site.heals()
+        site.expect("one", "two", "three")
 
 
 def test_one_shard_is_recovered_while_the_others_serve(tmp_path):

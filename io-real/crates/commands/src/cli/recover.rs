@@ -20,6 +20,9 @@ pub(crate) struct Recover {
     /// Make this region the active one again, because the region that was promoted over it is lost.
     #[arg(long, value_name = "REGION")]
     pub reclaim: Option<String>,
+    /// Accept the running cluster although clients know a later history, which is lost. The cluster keeps all its data.
+    #[arg(long, conflicts_with_all = ["shard", "from", "empty", "reclaim"])]
+    pub accept_older: bool,
     #[command(flatten)]
     pub keys: BackupKeys,
     /// Print what would be recovered and what may be lost, and change nothing.

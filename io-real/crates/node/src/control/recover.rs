@@ -94,7 +94,8 @@ impl Control {
         order: Order,
         offer: Option<&str>,
     ) -> Result<Value, Refusal> {
-        if order.shard == DIRECTORY.0 {
+        // Without an offered log, the directory's group must commit its own recovery.
+        if order.shard == DIRECTORY.0 && offer.is_some() {
             self.recover_directory(signed, &order, offer).map_err(|refusal| self.refuse(signed, refusal))?;
         } else if self.directory()?.is_some() {
             return self.change_directory(signed);

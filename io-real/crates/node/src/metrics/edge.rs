@@ -32,6 +32,11 @@ pub fn collect_edge(out: &mut Snapshot, edge: &Edge) {
     add("edge_request_nanoseconds_total", "Superseded by edge_request_seconds_total.", stats.request_nanos);
     add("edge_deliveries_total", "Messages sent to subscribers.", stats.deliveries);
     add("edge_lagged_total", "Subscriptions that fell back to history.", stats.lagged);
+    add(
+        "edge_later_history_total",
+        "Refusals of clients that know a later history.",
+        edge.later_history_refusals(),
+    );
     add("edge_ignored_total", "Frames that the edge ignored.", stats.ignored);
     let took = Duration::from_nanos(stats.request_nanos);
     out.add("edge_request_seconds_total", "Time that answered requests to the shard took.", &[], took);

@@ -4,6 +4,7 @@
 //! [`tigerchat_core::directory::commands::recover`].
 
 mod inquiry;
+mod older;
 pub(super) mod orders;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,10 @@ use crate::cli::recover::Recover;
 
 pub(crate) fn run(fleet: &mut Fleet, args: &Recover, yes: bool) -> Result<(), Failure> {
     fleet.assume(fleet.config.read_directory());
+    if args.accept_older {
+        return older::accept(fleet, args, yes);
+    }
+
     let local = args
         .from
         .as_deref()

@@ -138,7 +138,7 @@ fn order_single_shard(fleet: &mut Fleet, survey: &Survey, order: &Order) -> Resu
     Ok(())
 }
 
-fn wait(fleet: &mut Fleet, group: &NewGroup, timeout: Duration) -> Result<(), FleetError> {
+pub(super) fn wait(fleet: &mut Fleet, group: &NewGroup, timeout: Duration) -> Result<(), FleetError> {
     let mut look = |fleet: &mut Fleet| {
         let survey = survey_of(&fleet.survey());
         Ok(group.obstacle(fleet.directory(), &survey))
