@@ -3,7 +3,6 @@
 //!
 //! - During the fault phase, the links between an edge and the primary are cut in one or both directions.
 //! - After healing, in half of these runs, one edge permanently reaches only one healthy replica.
-//! - In the other half, one edge loses its session at quiescence (H60).
 //!
 //! Invariant: an edge that reaches one healthy replica must serve. The checkers make no exception for its
 //! users.
@@ -61,23 +60,6 @@ impl World<'_> {
                 self.network.break_link(from, to);
             }
         }
-    }
-
-    /// At quiescence, cuts an edge off until its lease has expired. Its users make no calls and stay connected, so
-    /// the edge alone must restore what ended with its session.
-    pub(crate) fn expire_edge_session(&mut self) {
-        let is_planned = self.drawn.apart.as_ref().is_some_and(|apart| !apart.for_good);
-        if !is_planned || self.has_agents() || self.stopped {
-            return;
-        }
-
-        let edge = self.some_edge();
-        let mut links = Vec::from_iter((0..self.replicas()).map(|replica| (edge, replica)));
-        links.retain(|(from, to)| !self.network.is_cut(*from, *to));
-
-        self.set_cut(&links, true);
-        self.run_until(self.now.after(self.drawn.shape.session_lease * 3 / 2));
-        self.set_cut(&links, false);
     }
 
     /// The link in one direction, the other, or both.

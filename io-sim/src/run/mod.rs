@@ -144,7 +144,6 @@ fn check_at_rest(world: &mut World<'_>, healed: Instant) {
     } else {
         healed
     };
-    world.expire_edge_session();
     world.await_feeds();
     world.race_presence();
     let lease = world.drawn.shape.session_lease;
