@@ -315,11 +315,13 @@ impl World<'_> {
         let mut query = Vec::<u8>::new();
         Asker::TRUSTED.encode(&mut query).and(history.encode(&mut query)).expect("a Vec is never full");
         let reads: [(Command, &[u8]); 2] = [(Command::Query, &query), (Command::Follow, &[])];
+        // A signed link refuses a subscription under an operator's key.
+        let reads = if self.links.is_some() { &reads[..1] } else { &reads[..] };
 
         let nodes = self.nodes_in(self.active_region().other());
         let files = nodes.into_iter().flat_map(|it| self.files_on(it));
         for mirror in Vec::from_iter(files.filter(|it| self.is_copying(*it))) {
-            let (command, payload) = *random.pick(&reads);
+            let (command, payload) = *random.pick(reads);
             self.send_operator_frame(self.console_id(), self.host_of(mirror), mirror, command, payload);
         }
     }
