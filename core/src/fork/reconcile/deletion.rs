@@ -34,10 +34,15 @@ fn person_order(shard: ShardId, user: Subject<'_>, change: PersonChange<'_>) -> 
 impl Planner<'_> {
     /// The time through which a lost deletion is repeated.
     pub(super) fn deletion_time(&self, fork: ForkPoint, change: &LostChange) -> u64 {
-        // The old group may have deleted the user while the new one served already. Shards fork at different times.
-        let shards = self.map.shards_of(change.tenant);
+        // The old group may have deleted the user while the new one served already.
+        self.last_fork_time(fork, change.tenant).min(change.time)
+    }
+
+    /// The time of the last fork of a tenant's shards, which fork one after another.
+    fn last_fork_time(&self, fork: ForkPoint, tenant: TenantId) -> u64 {
+        let shards = self.map.shards_of(tenant);
         let forks = shards.iter().flat_map(|shard| self.directory.fork_points(*shard));
-        forks.map(|(_, it)| it.time).fold(fork.time, u64::max).min(change.time)
+        forks.map(|(_, it)| it.time).fold(fork.time, u64::max)
     }
 
     /// Only a deleted user leaves a direct room. Their block of the other member ends first, because the edges could not
@@ -49,7 +54,8 @@ impl Planner<'_> {
         if let Verdict::Repeat { orders, .. } = &mut verdict
             && room.starts_with(DIRECT)
         {
-            let time = self.deletion_time(case.fork, case.change);
+            // A lost departure has no time of its own.
+            let time = self.last_fork_time(case.fork, tenant);
             let deleted = Deleted { person: person_id(tenant, user), time: time.into(), erases: 0 };
             let is_partner = |other: &str| {
                 let mut pair = BTreeSet::new();
