@@ -100,6 +100,9 @@ impl Refuser {
         self.refusals.insert(digest, Refusal { digest: header.digest.get(), index, error });
         header.digest = digest.into();
         header.size = u32::try_from(changed.len()).expect("requests are short").into();
+
+        // A backup may forward the changed request. After a second change, its reply would never match at the edge.
+        self.requests.insert(header.as_bytes().to_vec(), None);
         Some([header.as_bytes(), &changed].concat())
     }
 
