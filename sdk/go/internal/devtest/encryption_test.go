@@ -14,6 +14,8 @@ func TestDevices(t *testing.T) {
 		ada, bob, admin := team(ctx, t, room)
 		id := strings.Repeat("ab", 16)
 		must(ada.SetDevice(ctx, id, tigerchat.DeviceUpdate{Version: 1, Certificate: []byte("cert"), KeyPackages: [][]byte{[]byte("one")}}))
+		// A read is certain to include only what precedes the reader's own last write.
+		must(bob.SetDevice(ctx, strings.Repeat("cd", 16), tigerchat.DeviceUpdate{Version: 1, Certificate: []byte("other")}))
 		listed := must(bob.Devices(ctx, name(ada))).Users[0].Devices[0]
 		equal(t, listed.Device, string(listed.Certificate), listed.KeyPackages)(id, "cert", 1)
 		equal(t, string(must(bob.ClaimKeyPackage(ctx, name(ada), id)).KeyPackage))("one")
