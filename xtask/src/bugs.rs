@@ -180,6 +180,11 @@ fn search_all(options: &Options) -> Outcome<bool> {
     }
     let (searched, others): (Vec<&Bug>, Vec<&Bug>) =
         bugs.iter().filter(asked).partition(|bug| options.asks_for(bug));
+    if options.deep && options.only.is_empty() && searched.is_empty() {
+        println!("no planted bug is marked as deep");
+        return Ok(true);
+    }
+
     let mut report = Report::new(root, options)?;
     println!("{:<34} {:<10} {:>6}  {:<16} {:>7}", "bug", "hazard", "seed", "found by", "seconds");
     let mut unknown = Vec::new();
