@@ -175,7 +175,7 @@ impl Deleter<'_> {
         if shards.first() != Some(&job.home) || shards.len() < job.state.shards.get().into() {
             return self.leave(&job);
         }
-        job.state.shards = (shards.len() as u16).into();
+        job.state.cover_shards(shards.len() as u16);
         self.all.numbers += 1;
         job.number = self.all.numbers;
         let subject = Subject { tenant: job.tenant, room: &job.kept, user: &job.user };
@@ -301,8 +301,8 @@ impl Deleter<'_> {
     fn await_removals(&mut self, mut job: Job, pending: u32, next: Option<(Place, u8)>) {
         match next {
             _ if pending > 0 => self.keep(job, Stage::Removing { pending, next }, STALLED),
-            Some(next) => {
-                (job.state.place, job.state.percent) = next;
+            Some((place, percent)) => {
+                job.state.advance(place, percent);
                 self.store(job);
             }
             None => self.keep(job, Stage::Waiting, PAUSE),

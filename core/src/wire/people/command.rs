@@ -87,6 +87,18 @@ impl Deletion {
         self.place.shard >= self.shards
     }
 
+    /// Moves to the next page. New rooms and shards lower the estimate, but the percentage never goes back.
+    pub(crate) fn advance(&mut self, place: Place, estimate: u8) {
+        self.place = place;
+        self.percent = self.percent.max(estimate);
+    }
+
+    /// Sets the number of the tenant's shards. A split can add one during the step that would have been the last.
+    pub(crate) fn cover_shards(&mut self, shards: u16) {
+        self.shards = shards.into();
+        self.percent = if self.is_done() { 100 } else { self.percent.min(99) };
+    }
+
     pub(crate) fn decode(fields: &mut Reader<'_>) -> Result<Self, Malformed> {
         Self::read_from_bytes(fields.take(size_of::<Self>())?).map_err(|_| Malformed)
     }
@@ -145,5 +157,25 @@ impl<'a> PersonChange<'a> {
             20 => Self::Repair(Repair::decode(fields)?),
             _ => return Err(Malformed),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_split_neither_completes_nor_lowers_the_percentage_of_a_deletion() {
+        let mut deletion = Deletion::default();
+        let mut step = |shard: u16, estimate: u8, shards: u16| {
+            deletion.advance(Place { shard: shard.into(), ..Place::default() }, estimate);
+            deletion.cover_shards(shards);
+            deletion.percent
+        };
+
+        assert_eq!(step(0, 40, 1), 40);
+        assert_eq!(step(1, 100, 2), 99);
+        assert_eq!(step(1, 50, 2), 99);
+        assert_eq!(step(2, 100, 2), 100);
     }
 }
