@@ -1,10 +1,13 @@
 //! What a blocked user cannot do, on every shard.
 
 use serde_json::{Value, json};
+use tigerchat_core::io::EdgeEvent;
+use tigerchat_core::wire::frame::Command;
 
 use super::mention;
 use crate::edge::shards::{self, room};
 use crate::rooms::{harness, restart_from_checkpoint};
+use crate::support::users::number;
 
 #[test]
 fn a_block_closes_the_direct_room_whichever_came_first() {
@@ -78,4 +81,21 @@ fn blocks_are_listed_in_pages_up_to_their_limit() {
     ada.ok(harness, "block", json!({"user": "eve"}));
     let page = ada.ok(harness, "blocks", json!({"after": "0000", "limit": 2}));
     assert_eq!([&page["users"], &page["more"]], [&json!(["0001", "0003"]), &json!(true)]);
+}
+
+#[test]
+fn the_list_of_blocks_includes_the_change_that_was_pushed() {
+    let harness = &mut harness();
+    let mut phone = harness.user(0, "ada");
+    let mut laptop = harness.user(1, "ada");
+    harness.pass(500);
+    let op = number(&phone.ok(harness, "block", json!({"user": "eve"}))["op"]);
+    harness.pass(200);
+    assert_eq!(laptop.pushes(harness, "blocks_changed").len(), 1);
+
+    let bytes = br#"{"id":9,"blocks":{}}"#;
+    harness.turn(1, Some(EdgeEvent::Frame { connection: laptop.connection, bytes }));
+    let mut sent = harness.edges[1].2.sent.iter().map(|(_, _, frame)| frame.header);
+    let floor = sent.find(|header| header.command() == Command::Query).unwrap().op.get();
+    assert!(floor >= op, "a replica at op {floor} may answer, but the block is op {op}");
 }

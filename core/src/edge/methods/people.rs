@@ -58,11 +58,7 @@ impl Call<'_> {
                 );
             }
             PeopleRequest::Blocks(NamePage { ref after, limit }, ref read) => {
-                return self.ask_about(
-                    Step::Blocks,
-                    PeopleQuery::Blocks { tenant, user: own, after, limit },
-                    read,
-                );
+                return self.read_blocks(PeopleQuery::Blocks { tenant, user: own, after, limit }, read);
             }
             PeopleRequest::Export { ref user, from } => return self.export(user, from, 0),
             PeopleRequest::Deletion { ref user, ref after } => {
@@ -85,6 +81,13 @@ impl Call<'_> {
     #[inline(never)]
     pub(super) fn ask_about(&mut self, step: Step, query: PeopleQuery<'_>, read: &Consistency) -> Served {
         self.ask(self.read_before(step, Question::People(query), read))
+    }
+
+    /// Only later changes cause `blocks_changed`, so the list must include all that the feed has passed.
+    fn read_blocks(&mut self, query: PeopleQuery<'_>, read: &Consistency) -> Served {
+        let mut read = self.read_before(Step::Blocks, Question::People(query), read);
+        read.floor = read.floor.max(self.upstream.feed.last_seen());
+        self.ask(read)
     }
 
     pub(super) fn tell(&mut self, reply: PeopleReply<'_>) -> Served {
