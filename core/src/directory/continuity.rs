@@ -291,19 +291,10 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::directory::testing::{cluster, founding};
+    use crate::directory::testing::{cluster, founding, recover};
     use crate::directory::{DirectoryLog, ForkSource, Observed, RecoveryPlanner};
     use crate::shard::lineage::Survivor;
     use crate::types::ClusterId;
-
-    fn recover(directory: &mut Directory, shard: ShardId, time: u64) -> Change {
-        let source = (NodeId(0), &Survivor::default());
-        let fork = (shard, ClusterId(u128::MAX / 2));
-        let recovery = Recovery::plan(directory, &Observed::default(), fork, source, time).unwrap();
-        let through = recovery.plan.first;
-        directory.apply(&Change::Recover { recovery }).unwrap();
-        Change::Established { shard, through }
-    }
 
     #[test]
     fn old_members_are_cut_back_to_mirrors_only_for_a_promotion_that_stands() {

@@ -19,7 +19,7 @@ use super::moves::change_members;
 use super::observed::{Condition, ReplicaReport};
 use super::regions::MirrorReport;
 use super::splits::{Duties, has_missed_split, missing_range};
-use super::state::{Directory, ShardEntry};
+use super::state::{Directory, ShardEntry, TenantEntry};
 use crate::chat::Chat;
 use crate::io::{Effects, Event};
 use crate::machine::Machine as _;
@@ -145,6 +145,7 @@ impl Steward {
         }
         let (shard, is_primary) = (replica.config().shard, replica.observe().is_primary);
         replica.aligns_ticks = directory.exists();
+        replica.sole_client = awaits_ranges(directory, shard, replica.machine()).then(|| client(replica));
         self.base = directory.base_version();
         if core::mem::replace(&mut self.generation, directory.position().0) != self.generation {
             (self.ranges_through, self.append) = (0, None);
@@ -409,6 +410,25 @@ fn upgrades_after_empty_restart(directory: &Directory, replica: &Replica<Chat>) 
     replica.release() < directory.lowest_release()
         && replica.members().list().len() == 1
         && directory.last_fork(replica.config().shard).is_some_and(|plan| plan.restarts_empty())
+}
+
+/// Whether a recovered shard must take no writes from edges yet. If it was restarted empty, or its copy is older than its
+/// ranges, it would accept the rooms of other shards.
+fn awaits_ranges(directory: &Directory, shard: ShardId, chat: &Chat) -> bool {
+    let Some(fork) = directory.last_fork(shard) else { return false };
+
+    // A shard that cannot store its ranges would wait forever, and could not be given space.
+    let has_rules = chat.rules().rooms || fork.restarts_empty();
+    if !has_rules || chat.usage().rooms >= chat.limits().rooms {
+        return false;
+    }
+
+    let is_served = |tenant: &TenantEntry| tenant.is_ready && tenant.shards.contains(&shard);
+    if !chat.has_ranges() {
+        return directory.tenants.iter().any(is_served);
+    }
+    chat.tenants_without_range().filter_map(|id| directory.tenant(id)).any(is_served)
+        || (chat.rules().splits && has_missed_split(directory, shard, chat))
 }
 
 /// Gives a replica what the directory knows of its shard's other copies.

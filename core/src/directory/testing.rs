@@ -5,9 +5,10 @@ use core::time::Duration;
 
 use super::*;
 use crate::shard::limits::Limits;
+use crate::shard::lineage::Survivor;
 use crate::store::layout::Layout;
 use crate::store::superblock::ShardConfig;
-use crate::types::{ClusterId, ReplicaId, ShardId};
+use crate::types::{ClusterId, ReplicaId, ShardId, TenantId};
 
 pub(super) fn sizes() -> Sizes {
     let layout = Layout { wal_slots: 32, slot_sectors: 2, block_sectors: 1, blocks_max: 4096, grid_step: 16 };
@@ -59,4 +60,25 @@ pub(crate) fn cluster(zones: &[&str], shards: u32) -> (Directory, Observed) {
             .insert(*node, Sighting { silent: Duration::ZERO, up_for: Some(Duration::MAX), report });
     }
     (directory, observed)
+}
+
+/// A directory whose only shard serves a tenant.
+pub(crate) fn with_ready_tenant() -> Directory {
+    let (mut directory, observed) = cluster(&["", "", ""], 1);
+    let id = TenantId(1);
+    let request = Request::CreateTenant { id, name: "t1".into(), shards: 1, is_dedicated: false };
+    let change = request.resolve(&directory, &observed).unwrap().unwrap();
+    directory.apply(&change).unwrap();
+    directory.apply(&Change::TenantReady { id }).unwrap();
+    directory
+}
+
+/// Recovers a shard from the first node. Returns the change which records that the fork serves.
+pub(crate) fn recover(directory: &mut Directory, shard: ShardId, time: u64) -> Change {
+    let source = (NodeId(0), &Survivor::default());
+    let fork = (shard, ClusterId(u128::MAX / 2));
+    let recovery = Recovery::plan(directory, &Observed::default(), fork, source, time).unwrap();
+    let through = recovery.plan.first;
+    directory.apply(&Change::Recover { recovery }).unwrap();
+    Change::Established { shard, through }
 }

@@ -62,7 +62,7 @@ use crate::store::home::Home;
 use crate::store::sealing::Sealer;
 use crate::store::superblock::Superblock;
 pub use crate::store::superblock::{OpenError, ShardConfig};
-use crate::types::{Address, Instant, Now, ReplicaId};
+use crate::types::{Address, EdgeId, Instant, Now, ReplicaId};
 use crate::wire::entry::{Digest, EntryHeader};
 use crate::wire::frame::{Command, Frame, FrameHeader};
 
@@ -251,6 +251,8 @@ pub struct Replica<M> {
     pub(super) timers: Timers,
     /// Set in a cluster with a directory. See [`Self::next_tick`].
     pub(crate) aligns_ticks: bool,
+    /// While this is set, the requests of all other clients are ignored. They retry.
+    pub(crate) sole_client: Option<EdgeId>,
 
     pub(super) status: Status,
     pub(super) view: u64,
@@ -330,6 +332,7 @@ impl<M: Machine> Replica<M> {
             random: ChaCha8Rng::from_seed(seed),
             timers: Timers::default(),
             aligns_ticks: false,
+            sole_client: None,
             histories: Histories::default(),
             mirror: members.is_mirror.then(Box::default),
             mirroring: Mirroring::default(),

@@ -52,6 +52,10 @@ impl<M: Machine> Replica<M> {
             return self.ignore(Ignored::NoRoom);
         }
 
+        if self.sole_client.is_some_and(|sole| sole != edge) {
+            return self.ignore(Ignored::NotNow);
+        }
+
         let client = edge.0;
         let number = request.number.get();
         let admitted = if request.kind.get() == RequestKind::Register as u32 {

@@ -3,6 +3,7 @@
 use zerocopy::FromBytes as _;
 
 use super::*;
+use crate::directory::{Steward, testing};
 use crate::vsr::edges::sessions::Sessions;
 use crate::vsr::log::admission::well_formed;
 use crate::vsr::replica::Stages;
@@ -248,4 +249,23 @@ fn h45_presence_ends_with_its_session() {
     execute(&mut one, &request(RequestKind::Commands, 1, 2, &enter));
     execute(&mut one, &request(RequestKind::Expire, 1, 0, &[]));
     assert!(!one.scratch.feed.is_empty());
+}
+
+#[test]
+fn h59_a_recovered_shard_without_ranges_admits_only_its_steward() {
+    for is_recovered in [false, true] {
+        let mut one = serving();
+        one.machine.set_release(crate::wire::rooms::ROOMS_RELEASE);
+        let mut directory = testing::with_ready_tenant();
+        if is_recovered {
+            testing::recover(&mut directory, one.config.shard, 1);
+        }
+
+        Steward::default().tick(one.now, &directory, &mut one, &mut vec![], &mut vec![]);
+        ask(&mut one, &request(RequestKind::Commands, 1, 1, &disk::publish(2, 0, 1)));
+
+        let Address::Edge(steward) = Steward::address(&one) else { panic!("a steward is a client") };
+        assert!(one.pipeline.admitted(steward.0).is_some());
+        assert_eq!(one.pipeline.admitted(EDGE.0).is_none(), is_recovered);
+    }
 }
