@@ -38,6 +38,7 @@ mod recovery;
 mod recovery_planner;
 mod regions;
 mod requests;
+mod retirement;
 mod roster;
 mod splits;
 mod state;

@@ -187,7 +187,12 @@ impl Agent {
     #[must_use]
     pub fn is_retired(&self) -> bool {
         let entry = self.node().and_then(|node| self.directory().nodes.get(&node));
-        entry.is_some_and(|entry| entry.state != NodeState::Active) && self.hosted.is_empty()
+        self.hosted.is_empty()
+            && entry.is_some_and(|entry| match entry.state {
+                NodeState::Active => false,
+                NodeState::Retiring => !self.directory().keeps_old_files_on(entry.id),
+                NodeState::Removed => true,
+            })
     }
 
     /// A draining node gives its leaderships away, also while the directory is down, and gets no leaders or replicas.

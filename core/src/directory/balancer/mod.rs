@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 
 pub use self::forecast::forecast;
 pub(super) use self::replicas::{mirror_defect, mirror_hosts, place};
-use super::observed::{Condition, Observed, Sighting};
+use super::observed::{Condition, Observed};
 use super::state::{Change, Directory, NodeId, NodeState, ShardEntry};
 use crate::shard::map::DIRECTORY;
 use crate::shard::membership::MEMBERS_MAX;
@@ -134,8 +134,7 @@ pub fn finish(directory: &Directory, observed: &Observed) -> Option<Step> {
         }
     }
     for node in directory.nodes.values().filter(|node| node.state == NodeState::Retiring) {
-        let is_done = |it: &Sighting| it.report.clients == 0 && it.report.replicas.is_empty();
-        if directory.replicas_on(node.id).next().is_none() && observed.live(node.id).is_none_or(is_done) {
+        if directory.can_remove(node.id, observed) {
             let change = Change::SetNodeState { node: node.id, state: NodeState::Removed };
             return step(change, format!("remove node {}, which is empty", node.name));
         }
@@ -191,8 +190,13 @@ impl Balancer<'_> {
         for node in directory.nodes.values().filter(|node| node.state != NodeState::Removed) {
             let (name, silent) =
                 (&node.name, observed.nodes.get(&node.id).map_or(0, |it| it.silent.as_secs()));
+            let is_empty = directory.replicas_on(node.id).next().is_none();
+            let is_leaving = is_empty && node.state == NodeState::Retiring;
             let wait = match observed.live(node.id) {
-                None if directory.replicas_on(node.id).next().is_none() || directory.is_lost(node.id) => {
+                None if is_leaving && !directory.can_remove(node.id, observed) => {
+                    format!("node {name} has just gone down, and may have files from before a fork")
+                }
+                None if is_empty || directory.is_lost(node.id) => {
                     continue;
                 }
                 None => {

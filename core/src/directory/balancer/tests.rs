@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::super::testing::{cluster, node, sizes};
 use super::*;
-use crate::directory::{Condition, Request};
+use crate::directory::{Condition, Request, Sighting};
 use crate::errors::ErrorCode;
 use crate::types::TenantId;
 
