@@ -6,8 +6,10 @@
 mod histories;
 mod offline;
 mod poison;
+mod queues;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -21,6 +23,7 @@ use tigerchat_core::wire::webhooks::{Ledger, State};
 use zerocopy::FromBytes;
 
 use self::offline::OfflineReads;
+use self::queues::Queues;
 use crate::faults::Drawn;
 use crate::faults::cluster::{EXISTING, Setup};
 use crate::faults::mix::Operation;
@@ -47,6 +50,10 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The chance that an acceptance is so late that its room's entries queue up and change, and the longest such delay.
 const STALLS: Ppm = 50_000;
 const STALL_MAX: Duration = Duration::from_millis(500);
+/// The chance that an acceptance is held until the entries behind it are too old to be sent.
+const HOLDS: Ppm = 150_000;
+const HOLDS_MAX: u32 = 3;
+const HOLD: RangeInclusive<Duration> = Duration::from_millis(1_050)..=Duration::from_millis(1_200);
 const CONTROL_ROOM: &str = "webhook.";
 /// How long a healed cluster has to deliver everything: an election, the longest backoff, and the backlog.
 const CATCH_UP: Duration = Duration::from_secs(90);
@@ -64,6 +71,8 @@ pub(crate) struct Webhooks {
     /// An op that each sender's feed has passed and when that was seen.
     feeds: BTreeMap<FeedId, (u64, Instant)>,
     offline: OfflineReads,
+    queues: Queues,
+    holds_left: u32,
     /// The longest time of a request or an answer on its way.
     latency: Duration,
     refusals: Ppm,
@@ -154,6 +163,8 @@ impl Webhooks {
             may_fork: false,
             feeds: BTreeMap::new(),
             offline: OfflineReads::default(),
+            queues: Queues::default(),
+            holds_left: HOLDS_MAX,
             random,
         }
     }
@@ -167,6 +178,20 @@ impl Webhooks {
 
     fn delay(&mut self) -> Duration {
         self.random.duration(&(Duration::ZERO..=self.latency))
+    }
+
+    /// The delay of an acceptance during the faults.
+    fn faulty_delay(&mut self, delivery: &Delivery) -> Duration {
+        let may_hold =
+            self.holds_left > 0 && self.queues.has_later(delivery.tenant, &delivery.room, delivery.time);
+        if may_hold && self.random.chance(HOLDS) {
+            self.holds_left -= 1;
+            self.random.duration(&HOLD)
+        } else if self.random.chance(STALLS) {
+            self.random.duration(&(Duration::ZERO..=STALL_MAX))
+        } else {
+            self.delay()
+        }
     }
 }
 
@@ -193,6 +218,7 @@ impl World<'_> {
             }
             let cluster = self.cluster_seen_at(place);
             self.webhooks().offline.on_query(edge, cluster, header, query);
+            self.webhooks().queues.on_query((edge, cluster, header.shard.get()), query, now);
             if let Some(feed) = self.webhooks().feeds.get_mut(&(edge, cluster, header.shard.get()))
                 && query.windows(CONTROL_ROOM.len()).any(|it| it == CONTROL_ROOM.as_bytes())
             {
@@ -244,7 +270,13 @@ impl World<'_> {
         let id = |seq: &str| (name.clone(), position.0, number(seq));
 
         let now = self.now;
-        let (op, at) = *self.webhooks().feeds.entry((edge, cluster, event.shard)).or_insert((0, now));
+        let feed = (edge, cluster, event.shard);
+        if let Some(queued) = self.webhooks().queues.take(feed, delivery.tenant, &room, delivery.time) {
+            let dequeued = WebhookEvent::Dequeued { entry: entry.clone(), age: now.since(queued) };
+            self.observe_client(ClientEvent::Webhook(dequeued));
+        }
+
+        let (op, at) = *self.webhooks().feeds.entry(feed).or_insert((0, now));
         // Within a turn, an attempt may precede the feed's events.
         let fed = if at < now { op } else { 0 };
         let subject = (edge, delivery.tenant, room.clone());
@@ -282,14 +314,9 @@ impl World<'_> {
         let (place, life) = attempt.edge;
         let Some(outcome) = attempt.outcome else {
             attempt.outcome = Some(self.receive_webhook(&attempt.delivery, attempt.entry.clone()));
-            let stalls =
-                attempt.outcome == Some(200) && !self.healed && self.webhooks().random.chance(STALLS);
+            let may_stall = attempt.outcome == Some(200) && !self.healed;
             let receiver = self.webhooks();
-            let delay = if stalls {
-                receiver.random.duration(&(Duration::ZERO..=STALL_MAX))
-            } else {
-                receiver.delay()
-            };
+            let delay = if may_stall { receiver.faulty_delay(&attempt.delivery) } else { receiver.delay() };
             return self.schedule(self.now.after(delay), Event::Webhook(attempt));
         };
         if self.processes[place].life == life

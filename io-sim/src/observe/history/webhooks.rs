@@ -19,6 +19,8 @@ pub enum WebhookEvent {
     FromCopy { id: String },
     /// An edge began an attempt with the text of this entry, or of an edit of it, after its feed had passed op `fed`.
     TextOffered { entry: EntryId, fed: u64 },
+    /// An edge began an attempt with an entry that it had last read at least this long before.
+    Dequeued { entry: EntryId, age: std::time::Duration },
     /// An edge began an attempt with the erasure of this entry.
     ErasureOffered { entry: EntryId, op: u64 },
     /// An edge began an attempt that names these users as offline. `right` has a list for each state that it may have read.

@@ -20,7 +20,7 @@ use crate::world::network::Place;
 
 /// The kinds of two queries in `docs/reference/people-format.md`.
 const BLOCKS: u8 = 21;
-const RECIPIENTS: u8 = 25;
+pub(super) const RECIPIENTS: u8 = 25;
 
 /// An edge's place and life, and a room.
 type Subject = ((Place, u64), TenantId, String);

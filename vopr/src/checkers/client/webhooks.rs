@@ -6,8 +6,10 @@
 //! no other, and a sender keeps a pause that it was asked for. No id names two entries, also across forks and restores. An
 //! entry gets a further id only from a restore, or from a fork that kept it without having promised to.
 //! Clusters use the same ops, so no two share the part of an id that precedes the op.
+//! Retention gives no notice, so a sender reads an entry again that has been queued for over a second.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use io_sim::faults::mix::Operation;
 use io_sim::observe::history::Violation;
@@ -19,6 +21,8 @@ use tigerchat_core::types::{ClusterId, ShardId};
 use crate::checkers::{Checker, violated};
 
 const NAME: &str = "webhooks";
+/// One second on the slowest clock, and a margin.
+const QUEUED_MAX: Duration = Duration::from_millis(1_040);
 
 #[derive(Debug, Default)]
 pub struct Webhooks {
@@ -90,6 +94,10 @@ impl Checker for Webhooks {
             ClientEvent::Webhook(WebhookEvent::TextOffered { entry, fed }) => {
                 self.check_text(entry, *fed, u64::MAX)
             }
+            ClientEvent::Webhook(WebhookEvent::Dequeued { entry, age }) if *age > QUEUED_MAX => violated(
+                NAME,
+                format!("entry {entry:?} was sent {age:?} after it was read, and may have expired"),
+            ),
             ClientEvent::Webhook(WebhookEvent::ErasureOffered { entry, op }) => {
                 self.check_text(entry, 0, *op)
             }
@@ -257,6 +265,15 @@ mod tests {
         assert_eq!(checker.check_text(&entry, 0, 7), Ok(()));
         assert_eq!(checker.check_text(&entry, 6, u64::MAX), Ok(()));
         assert!(checker.check_text(&entry, 7, u64::MAX).unwrap_err().what.contains("op 7 had erased"));
+    }
+
+    #[test]
+    fn an_entry_is_sent_within_a_second_of_its_read() {
+        for (ms, is_allowed) in [(1_000, true), (1_050, false)] {
+            let event =
+                WebhookEvent::Dequeued { entry: ("room".into(), 1, 1), age: Duration::from_millis(ms) };
+            assert_eq!(Webhooks::default().observe_client(&ClientEvent::Webhook(event)).is_ok(), is_allowed);
+        }
     }
 
     #[test]
