@@ -50,6 +50,8 @@ pub enum Tally {
     Used(TenantId, Feature),
     /// An operation has taken effect, for one tenant or for all.
     Operated(Operation, Option<TenantId>),
+    /// The model has completed the audit of one tenant after an operation.
+    Audited(Operation),
     /// The model has judged this many further successful replies.
     Judged { replies: u32, during_faults: bool },
     /// The faults have paused for this long, because a step starved.

@@ -57,6 +57,7 @@ impl World<'_> {
 
         for _ in 1..self.cluster.setup.splits {
             self.run_for(random.duration(&(Duration::ZERO..=PAUSE_MAX)));
+            self.await_audits();
             if !random.chance(SAME_TENANT) {
                 tenant = self.choose_tenant(random);
             }

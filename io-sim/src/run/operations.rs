@@ -131,6 +131,7 @@ impl World<'_> {
         for (at, &operation) in order.iter().enumerate() {
             let random = &mut Random::new(self.cluster.setup.seed, "operation", operation as u64);
             if operation == Operation::Upgrade {
+                self.await_audits();
                 self.begin_upgrade();
                 self.run_for(random.duration(&PAUSE));
                 continue;
@@ -139,6 +140,7 @@ impl World<'_> {
             if self.needs_upgrade(operation) || !random.chance(MIXED_BINARIES) {
                 self.conclude_upgrade();
             }
+            self.await_audits();
             self.set_tenant_rules();
 
             let rest = || order[at..].iter().copied();

@@ -3,6 +3,7 @@
 //! Invariant: it has its own users, rooms and random stream, and is reported only as [`ModelEvent`]s.
 
 pub(crate) mod attachments;
+mod audits;
 mod executions;
 mod forks;
 mod pacing;
@@ -237,6 +238,7 @@ impl ApiClients {
         self.workloads.iter().all(Workload::has_made_calls)
             && !matches!(self.gap, Gap::Until(_))
             && !self.floods_rooms
+            && self.followers.iter().all(|it| it.unaudited.is_empty())
     }
 
     /// A user's workload, and its index there.
@@ -334,6 +336,8 @@ impl World<'_> {
             Release::Unknown => !self.healed,
             release => release == Release::Earlier,
         };
+        let index = (user - self.api().first) / CLIENTS;
+        self.follow_audit(index);
         if awaits_rules && !self.api().migrates {
             return;
         }

@@ -17,6 +17,9 @@ const PAIRS_JUDGED_FROM: usize = 10_000;
 pub(crate) struct Meetings {
     /// The number of runs, by names such as `erasure+split`.
     pairs: BTreeMap<String, u64>,
+    /// The model's completed audits, by the name of the operation before them.
+    #[serde(default)]
+    audits: BTreeMap<String, u64>,
     /// The successful replies that the model has judged.
     replies: u64,
     replies_during_faults: u64,
@@ -47,6 +50,9 @@ impl Tracker {
                     }
                 }
             }
+            Tally::Audited(operation) => {
+                *self.meetings.audits.entry(operation.name().into()).or_default() += 1
+            }
             Tally::Judged { replies, during_faults } => {
                 self.meetings.replies += u64::from(replies);
                 if during_faults {
@@ -76,6 +82,9 @@ impl Meetings {
         for (pair, runs) in &other.pairs {
             *self.pairs.entry(pair.clone()).or_default() += runs;
         }
+        for (operation, audits) in &other.audits {
+            *self.audits.entry(operation.clone()).or_default() += audits;
+        }
         self.replies += other.replies;
         self.replies_during_faults += other.replies_during_faults;
         self.paused_ms += other.paused_ms;
@@ -90,6 +99,9 @@ impl Meetings {
         if seeds >= PAIRS_JUDGED_FROM {
             let unmet = all_pairs().filter(|pair| !self.pairs.contains_key(pair));
             missing.extend(unmet.map(|pair| format!("a feature never met an operation: {pair}")));
+
+            let unaudited = Operation::ALL.into_iter().filter(|it| !self.audits.contains_key(it.name()));
+            missing.extend(unaudited.map(|it| format!("an operation was never audited: {}", it.name())));
         }
         missing
     }
@@ -106,6 +118,7 @@ impl Meetings {
     pub(crate) fn complete() -> Self {
         Self {
             pairs: all_pairs().map(|pair| (pair, 1)).collect(),
+            audits: Operation::ALL.map(|it| (it.name().to_owned(), 1)).into(),
             replies: 2,
             replies_during_faults: 1,
             paused_ms: 0,
@@ -132,7 +145,12 @@ impl fmt::Display for Meetings {
             }
             writeln!(f)?;
         }
-        writeln!(f, "\n{}", self.replies_summary())
+
+        write!(f, "{:<24}", "completed audits")?;
+        for operation in Operation::ALL {
+            write!(f, "{:>11}", self.audits.get(operation.name()).unwrap_or(&0))?;
+        }
+        writeln!(f, "\n\n{}", self.replies_summary())
     }
 }
 
@@ -163,6 +181,18 @@ mod tests {
         meetings.pairs.remove("bridge+split");
         assert_eq!(meetings.missing(PAIRS_JUDGED_FROM), ["a feature never met an operation: bridge+split"]);
         assert!(meetings.missing(PAIRS_JUDGED_FROM - 1).is_empty());
+    }
+
+    #[test]
+    fn a_large_swarm_fails_until_each_operation_is_audited() {
+        let mut meetings = Meetings::complete();
+        meetings.audits.remove("split");
+        assert_eq!(meetings.missing(PAIRS_JUDGED_FROM), ["an operation was never audited: split"]);
+
+        let mut tracker = Tracker::default();
+        tracker.observe(Tally::Audited(Operation::Split));
+        meetings.merge(&tracker.meetings);
+        assert!(meetings.missing(PAIRS_JUDGED_FROM).is_empty());
     }
 
     #[test]

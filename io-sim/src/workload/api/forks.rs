@@ -43,6 +43,8 @@ pub(super) struct Follower {
     /// The edge that sends its clients away before it is restarted.
     draining: Option<Place>,
     comparison_polled: Instant,
+    /// The operations that have ended, and wait for their audit.
+    pub(super) unaudited: Vec<Operation>,
 }
 
 #[derive(Debug)]
@@ -95,7 +97,7 @@ fn reply(shard: ShardId, repeat: &Repeat, outcome: &Outcome) -> Result<Value, Va
 }
 
 impl World<'_> {
-    fn model_count(&self) -> usize {
+    pub(super) fn model_count(&self) -> usize {
         self.users.api.as_ref().map_or(0, |api| api.workloads.len())
     }
 
@@ -118,6 +120,7 @@ impl World<'_> {
                         workload.settle_forks();
                     }
                     workload.audit();
+                    self.api().followers[index].unaudited.push(operation);
                 }
                 _ => {}
             }

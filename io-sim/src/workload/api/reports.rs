@@ -3,7 +3,7 @@
 use tigerchat_core::chat::Chat;
 use tigerchat_core::types::{ShardId, TenantId};
 use tigerchat_core::wire::rooms::STRICT_RELEASE;
-use tigerchat_model::{Obstacles, Release, Remark, Table};
+use tigerchat_model::{CLIENTS, Obstacles, Release, Remark, Table};
 
 use super::TENANTS;
 use crate::observe::tally::{Feature, Tally};
@@ -130,6 +130,10 @@ impl World<'_> {
                         .for_each(|it| self.tally(Tally::Used(tenant, it)));
                 }
                 Remark::SawDeletion => self.tally(Tally::Used(tenant, Feature::UserDeletion)),
+                Remark::Audited => {
+                    let index = (user - self.api().first) / CLIENTS;
+                    self.tally_audit(index);
+                }
                 Remark::Refused => refusals += 1,
                 Remark::Excused(exception) => self.tally(Tally::Excused(exception)),
             }

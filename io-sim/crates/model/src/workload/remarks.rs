@@ -15,6 +15,8 @@ pub enum Remark {
     Succeeded(&'static str),
     /// The deletion of the user outside the scenes has been ordered, or found again.
     SawDeletion,
+    /// The audit that was last ordered is complete.
+    Audited,
     /// A call has rightly been refused.
     Refused,
     /// Something was accepted under the exception of this name.

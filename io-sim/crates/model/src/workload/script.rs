@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use serde_json::{Value, json};
 
-use super::{Attempt, BACKEND, BACKOFF, CALLERS, Link, Release, Workload};
+use super::{Attempt, BACKEND, BACKOFF, CALLERS, Link, Release, Remark, Workload};
 use crate::auditor::Seen;
 use crate::call::{Answer, Call};
 use crate::json;
@@ -97,6 +97,13 @@ impl Workload {
         self.script.is_audit_due = true;
     }
 
+    /// Whether an audit is due or running. The end of its scene cancels it.
+    #[must_use]
+    pub fn is_auditing(&self) -> bool {
+        let is_running = self.script.probes.iter().any(|it| matches!(it, Probe::Audited(_)));
+        (self.script.is_audit_due || is_running) && !self.has_given_up()
+    }
+
     /// Bans, erases, blocks and revokes after this round, on a new connection. A deletion that is due takes their place.
     pub fn restrict(&mut self) {
         self.script.are_restrictions_due = !(self.setup.deletes_in_faults && self.can_judge_deletion());
@@ -171,7 +178,10 @@ impl Workload {
             }
 
             match self.script.probes[0].clone() {
-                Probe::Audited(kinds) => self.covered.extend(kinds),
+                Probe::Audited(kinds) => {
+                    self.covered.extend(kinds);
+                    self.remarks.extend((!self.script.is_audit_due).then_some(Remark::Audited));
+                }
                 Probe::Call(call) => {
                     let is_allowed =
                         |it: &Call| !self.auditor.uncompared.concern(it) && !self.disturbs_doubts(it);
