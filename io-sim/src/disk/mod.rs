@@ -481,14 +481,14 @@ impl Disk {
 
     /// Every version of every sector, durable or cached.
     pub fn versions(&self) -> impl Iterator<Item = [u8; SECTOR]> {
-        self.versions_from(0).map(|(_, bytes)| bytes)
+        self.versions_from(0).map(|(_, sector)| sector.to_bytes())
     }
 
     /// Like [`Self::versions`], from this byte offset on, and with each sector's number.
-    pub(crate) fn versions_from(&self, offset: u64) -> impl Iterator<Item = (usize, [u8; SECTOR])> {
+    pub(crate) fn versions_from(&self, offset: u64) -> impl Iterator<Item = (usize, &Sector)> {
         self.cells.touched().enumerate().skip(sector_at(offset)).flat_map(|(at, cell)| {
             let cached = cell.cached.iter().map(|(_, sector)| sector);
-            cell.durable.iter().chain(cached).map(move |sector| (at, sector.to_bytes()))
+            cell.durable.iter().chain(cached).map(move |sector| (at, sector))
         })
     }
 

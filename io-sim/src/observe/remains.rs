@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use tigerchat_core::store::layout::PAYLOAD;
+use tigerchat_core::store::layout::{PAYLOAD, SECTOR};
 use tigerchat_core::store::sector::filled;
 use tigerchat_core::types::{ReplicaId, ShardId};
 
@@ -29,24 +29,24 @@ pub struct Remains {
     pub served: BTreeSet<String>,
     /// The marks that the reference model knows to be erased.
     pub erased: BTreeSet<String>,
-    pub grids: Vec<SearchedGrid>,
+    pub files: Vec<SearchedFile>,
 }
 
 impl fmt::Display for Remains {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let found = Vec::from_iter(self.grids.iter().map(|grid| grid.marks.intact.len()));
+        let found = Vec::from_iter(self.files.iter().map(|file| file.marks.intact.len()));
         write!(
             f,
-            "shard {} serves {} marked texts, and its grids have {found:?}",
+            "shard {} serves {} marked texts, and its files have {found:?}",
             self.shard.0,
             self.served.len()
         )
     }
 }
 
-/// The grid of a member or a mirror.
+/// The log and the grid of a member or a mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SearchedGrid {
+pub struct SearchedFile {
     pub replica: ReplicaId,
     /// It has not reported its purge after this time.
     pub late: Option<Duration>,
@@ -85,11 +85,36 @@ pub(crate) fn marks_in(bytes: &[u8]) -> Vec<String> {
 impl World<'_> {
     /// What `find` returns for the plaintext of a disk's sectors, from an offset on.
     pub(crate) fn search_disk(&self, place: Place, offset: u64, find: fn(&[u8]) -> Vec<String>) -> Marks {
+        self.search_sectors(place, offset, u64::MAX, find)
+    }
+
+    /// The marks in a running replica's grid, and in what its log still has of the ops that its latest purge covers. A later
+    /// entry may be a refused or retried publish, whose text the shard does not serve.
+    pub(crate) fn search_purged_file(&self, place: Place) -> Marks {
+        let (purged_op, _) = self.replica(place).expect("it runs").machine().forest().latest_purge();
+        self.search_sectors(place, self.layout().slot_offset(0), purged_op, marks_in)
+    }
+
+    /// Leaves out the log's sectors that were written for an op after `last_op`.
+    fn search_sectors(
+        &self,
+        place: Place,
+        offset: u64,
+        last_op: u64,
+        find: fn(&[u8]) -> Vec<String>,
+    ) -> Marks {
+        let grid_start = self.layout().hot_size() as usize / SECTOR;
         let process = &self.processes[place];
         let disk = process.disk.as_ref().expect("replicas have disks");
 
         let mut marks = Marks::default();
-        for (at, mut sector) in disk.versions_from(offset) {
+        for (at, version) in disk.versions_from(offset) {
+            let (op, ..) = version.stamp();
+            if at < grid_start && op > last_op {
+                continue;
+            }
+
+            let mut sector = version.to_bytes();
             let length = filled(&sector[..PAYLOAD]);
             if let Some(cipher) = process.sealing.as_ref().filter(|_| length > 0) {
                 cipher.reveal(&mut sector);

@@ -9,7 +9,7 @@ use tigerchat_core::types::{ShardId, UnixNanos};
 use tigerchat_core::wire::rooms::STRICT_RELEASE;
 
 use crate::observe::history::clients::ClientEvent;
-use crate::observe::remains::{Remains, SearchedGrid, marks_in};
+use crate::observe::remains::{Remains, SearchedFile};
 use crate::workload::tenants;
 use crate::world::World;
 use crate::world::clock::wall;
@@ -29,8 +29,8 @@ impl World<'_> {
             && self.all_core_members().into_iter().all(is_upgraded)
     }
 
-    /// Waits for the purges, and searches the grids. The logs are searched only `with_logs`, after an erasure at rest,
-    /// because a retried publish puts its body there again.
+    /// Waits for the purges, and searches the files. Log entries from after the latest purge are searched only `with_logs`,
+    /// after an erasure at rest, because a retried publish puts its body there again.
     pub(crate) fn verify_purges(&mut self, with_logs: bool) {
         if !self.purges() {
             return;
@@ -70,23 +70,23 @@ impl World<'_> {
         }
     }
 
-    /// Searches the grids of a shard's members and mirrors for the texts of all workloads.
+    /// Searches the files of a shard's members and mirrors for the texts of all workloads.
     fn search_shard(&mut self, shard: ShardId, until: UnixNanos, waited: Duration) {
         let mut copies = self.all_copies();
         copies.retain(|place| self.shard_at(*place) == shard && self.replica(*place).is_some());
         let furthest = copies.iter().max_by_key(|place| self.view_of(**place).map(|it| it.commit));
         let Some(&furthest) = furthest else { return };
 
-        let search = |place: &Place| SearchedGrid {
+        let search = |place: &Place| SearchedFile {
             replica: self.id_at(*place),
             late: (!self.is_purged(*place, until)).then_some(waited),
-            marks: self.search_disk(*place, self.layout().hot_size(), marks_in),
+            marks: self.search_purged_file(*place),
         };
         let remains = Remains {
             shard,
             served: self.served_marks(furthest),
             erased: self.model_erased_texts().into_iter().map(|(_, mark)| mark).collect(),
-            grids: copies.iter().map(search).collect(),
+            files: copies.iter().map(search).collect(),
         };
         self.observe_client(ClientEvent::Remains(Box::new(remains)));
     }

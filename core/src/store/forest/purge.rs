@@ -140,7 +140,9 @@ impl Forest {
     }
 
     /// The op up to which the latest purge covers removals, and whether this process ran its wipe.
-    pub(crate) fn latest_purge(&self) -> (u64, bool) {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn latest_purge(&self) -> (u64, bool) {
         (self.purge.covers, self.purge.is_witnessed)
     }
 

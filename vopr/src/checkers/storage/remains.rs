@@ -1,4 +1,4 @@
-//! The `remains` checker (I38). Every member and mirror has its purges in time. Its grid then has no text that is erased,
+//! The `remains` checker (I38). Every member and mirror has its purges in time. Its file then has no text that is erased,
 //! and none of an entry that its shard no longer serves.
 
 use io_sim::observe::history::Violation;
@@ -24,16 +24,16 @@ impl Checker for Remains {
                 || (!mark.starts_with(OUTSIDE_ENTRIES) && !found.served.contains(mark))
         };
 
-        for grid in &found.grids {
-            let replica = format!("replica {} of shard {}", grid.replica.0, found.shard.0);
-            if let Some(time) = grid.late {
+        for file in &found.files {
+            let replica = format!("replica {} of shard {}", file.replica.0, found.shard.0);
+            if let Some(time) = file.late {
                 return violated(NAME, format!("{replica} has not purged its disk after {time:?}"));
             }
-            if let Some(mark) = grid.marks.intact.iter().find(|mark| is_removed(mark)) {
+            if let Some(mark) = file.marks.intact.iter().find(|mark| is_removed(mark)) {
                 let fate = if found.erased.contains(mark) { "erased" } else { "no longer served" };
                 return violated(NAME, format!("the text {mark} is {fate}, but is on the disk of {replica}"));
             }
-            if grid.marks.damaged.iter().any(is_removed) {
+            if file.marks.damaged.iter().any(is_removed) {
                 crate::exceptions::note("text-in-damaged-sector");
             }
         }
@@ -43,21 +43,21 @@ impl Checker for Remains {
 
 #[cfg(test)]
 mod tests {
-    use io_sim::observe::remains::{self, SearchedGrid};
+    use io_sim::observe::remains::{self, SearchedFile};
 
     use super::*;
 
     #[test]
-    fn a_grid_may_have_only_served_entries_and_profiles_that_are_not_erased() {
+    fn a_file_may_have_only_served_entries_and_profiles_that_are_not_erased() {
         for (mark, may_stay) in
             [("mtext-4-1.", true), ("mtext-4-2.", false), ("ptext-4-3.", false), ("ptext-4-4.", true)]
         {
-            let mut grid = SearchedGrid::default();
-            grid.marks.intact.insert(mark.into());
+            let mut file = SearchedFile::default();
+            file.marks.intact.insert(mark.into());
             let found = remains::Remains {
                 served: ["mtext-4-1.".into()].into(),
                 erased: ["ptext-4-3.".into()].into(),
-                grids: vec![grid],
+                files: vec![file],
                 ..remains::Remains::default()
             };
 
