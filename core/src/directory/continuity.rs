@@ -11,7 +11,7 @@ use super::recovery::PROMOTED;
 use super::recovery::Recovery;
 use super::state::{Change, Directory, NodeId, NodeState, Placed};
 use crate::shard::fork_id::ForkRank;
-use crate::shard::lineage::{ForkPlan, Lineage};
+use crate::shard::lineage::{Fork, ForkPlan, Lineage, LogTail};
 use crate::shard::map::DIRECTORY;
 use crate::types::{ReplicaId, ShardId};
 use crate::wire::codec::Malformed;
@@ -43,9 +43,15 @@ impl Recorded {
     }
 }
 
+/// After a loss of changes, shard numbers and tenant ids continue above a multiple of this.
+const NUMBER_STRIDE: u32 = 1000;
+
 /// A number above those that lost changes may have given out after `highest`.
 fn past_lost(highest: u32) -> u32 {
-    highest.checked_add(500).and_then(|it| it.checked_next_multiple_of(1000)).unwrap_or(highest)
+    highest
+        .checked_add(NUMBER_STRIDE / 2)
+        .and_then(|it| it.checked_next_multiple_of(NUMBER_STRIDE))
+        .unwrap_or(highest)
 }
 
 impl Directory {
@@ -152,14 +158,33 @@ impl Directory {
     }
 
     /// The forks that a file must not be [ahead of](crate::fork::is_ahead) if it is to be deleted. Every node has the
-    /// directory's own log, and the removal of a shard is an order to delete its data.
+    /// directory's own log. The removal of a shard, or the cancellation of its split, does not cover what a lost history
+    /// has stored there.
     #[doc(hidden)]
     #[must_use]
     pub fn forks_guarding_files(&self, shard: ShardId) -> Vec<ForkPlan> {
-        if shard == DIRECTORY || !self.shards.contains_key(&shard) {
+        if shard == DIRECTORY {
             return Vec::new();
         }
-        self.forks_of(shard)
+
+        let forks = self.forks_of(shard);
+        let may_precede_loss = shard.0 <= self.highest_shard.0 / NUMBER_STRIDE * NUMBER_STRIDE;
+        if !forks.is_empty() || self.hosted_shard(shard).is_some() || !may_precede_loss {
+            return forks;
+        }
+
+        // Lost changes may have put the shard to use, so the directory's fork stands in as one that keeps none of its ops.
+        let loss = self.continuity.recoveries.iter().rfind(|it| it.loses_changes());
+        Vec::from_iter(loss.map(|it| {
+            let plan = it.recovery.plan;
+            ForkPlan { fork: Fork::new(shard, 0, plan.fork.id), tail: LogTail::default(), ..plan }
+        }))
+    }
+
+    /// Whether a lost history may have had another shard of this number. Two histories that have each recovered the
+    /// directory skip to the same numbers.
+    pub(super) fn may_share_number(&self, shard: ShardId) -> bool {
+        shard.0 > NUMBER_STRIDE && self.may_have_lost_changes()
     }
 
     pub(super) fn may_have_lost_changes(&self) -> bool {
@@ -292,9 +317,9 @@ impl Directory {
 mod tests {
     use super::*;
     use crate::directory::testing::{cluster, founding, recover};
-    use crate::directory::{DirectoryLog, ForkSource, Observed, RecoveryPlanner};
+    use crate::directory::{DirectoryLog, ForkSource, Observed, RecoveryPlanner, SplitChange};
     use crate::shard::lineage::Survivor;
-    use crate::types::ClusterId;
+    use crate::types::{ClusterId, TenantId};
 
     #[test]
     fn old_members_are_cut_back_to_mirrors_only_for_a_promotion_that_stands() {
@@ -359,5 +384,42 @@ mod tests {
             (directory.highest_shard.0, directory.doubtful_tenant_ids())
         });
         assert_eq!(skipped, [(2, None), (1000, Some(1000)), (2000, Some(2000))]);
+    }
+
+    #[test]
+    fn a_removed_shard_keeps_the_guard_of_its_fork() {
+        let shard = ShardId(2);
+        let (mut directory, _) = cluster(&["", "", ""], 2);
+        recover(&mut directory, shard, 1);
+        let fork = directory.last_fork(shard).unwrap();
+
+        directory.apply(&Change::RemoveShard { shard }).unwrap();
+        assert_eq!(directory.forks_guarding_files(shard), [fork]);
+    }
+
+    #[test]
+    fn a_cancelled_split_keeps_its_files_only_if_lost_changes_may_have_finished_it() {
+        let tenant = TenantId(1);
+        let from = ShardId(1);
+        let (mut directory, _) = cluster(&["", "", ""], 1);
+        let add =
+            Change::AddTenant { id: tenant, name: "acme".into(), shards: [from].into(), is_dedicated: false };
+        directory.apply(&add).unwrap();
+        directory.apply(&Change::TenantReady { id: tenant }).unwrap();
+
+        for has_loss in [false, true, false] {
+            let nodes = (0..3).map(NodeId).collect();
+            let change = SplitChange::Begin { tenant, from, span: (0, 9), is_dedicated: false, nodes };
+            directory.apply(&Change::Split { change }).unwrap();
+            let target = directory.highest_shard;
+            if has_loss {
+                recover(&mut directory, DIRECTORY, 1);
+            }
+
+            directory.cancel_split("the regions have changed");
+            directory.apply(&Change::Split { change: SplitChange::End }).unwrap();
+            let kept_op = directory.forks_guarding_files(target).first().map(|plan| plan.fork.op);
+            assert_eq!(kept_op, has_loss.then_some(0));
+        }
     }
 }

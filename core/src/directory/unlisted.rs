@@ -49,7 +49,8 @@ impl Directory {
     /// The forks that an unlisted file [may have missed](ForkPlan::may_be_missed_by). Unless it is ahead of them, it must
     /// be settled, or `reconcile` would repeat the current history. `first_forks` are those from before the directory.
     ///
-    /// `None` if the directory may have lost the whole shard. It has no fork then, so nothing of the file is repeated.
+    /// `None` if the directory may have lost the whole shard, even if another has its number now. It has no fork then, so
+    /// nothing of the file is repeated.
     #[doc(hidden)]
     #[must_use]
     pub fn forks_for_unlisted(&self, shard: ShardId, first_forks: &[ForkPlan]) -> Option<Vec<ForkPlan>> {
@@ -58,7 +59,7 @@ impl Directory {
 
         let may_be_lost =
             shard != FIRST_SHARD && self.hosted_shard(shard).is_none() && self.may_have_lost_changes();
-        if may_be_lost && forks.is_empty() {
+        if (may_be_lost || self.may_share_number(shard)) && forks.is_empty() {
             return None;
         }
         Some(forks)

@@ -58,6 +58,15 @@ pub fn require_leaders(directory: &Directory, observed: &Observed) -> Result<(),
     ))
 }
 
+/// Whether the lost region's files with this number are of a shard that the active region lacks. The active region may
+/// have given the number to a new shard, which has no file in the lost region.
+#[must_use]
+pub fn is_lost_shard(directory: &Directory, shard: ShardId) -> bool {
+    directory.shards.get(&shard).is_none_or(|entry| {
+        directory.may_share_number(shard) && !directory.placed(entry).any(|it| directory.is_lost(it.node))
+    })
+}
+
 /// The shards whose old files are read: those that have forked, and then those that only the lost region knows. `stored`
 /// are the shards of that region's files.
 #[must_use]
@@ -69,7 +78,10 @@ pub fn shards_to_read(directory: &Directory, stored: &[ShardId]) -> Vec<ShardId>
         }
     }
 
-    shards.retain(|shard| directory.promoted_at(*shard).is_some());
+    shards.retain(|shard| {
+        directory.promoted_at(*shard).is_some()
+            || (stored.contains(shard) && is_lost_shard(directory, *shard))
+    });
     shards
 }
 
@@ -81,7 +93,7 @@ pub fn require_old_files(
     is_partial: bool,
 ) -> Result<(), Refusal> {
     let all = directory.mirrors_of(shard).len();
-    if 2 * readable <= all && directory.shards.contains_key(&shard) && !is_partial {
+    if 2 * readable <= all && !is_lost_shard(directory, shard) && !is_partial {
         return Err(not_ready(format!(
             "{readable} of the {all} old files of shard {} can be read, so lost erasures and bans could be missed: \
              start the other nodes, or give --partial",

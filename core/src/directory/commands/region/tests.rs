@@ -1,7 +1,8 @@
 use super::*;
-use crate::directory::testing::{cluster, node};
-use crate::directory::{Change, RegionChange};
-use crate::types::{ClusterId, ShardId};
+use crate::directory::testing::{cluster, node, sizes};
+use crate::directory::{Change, NewShard, NodeId, Observed, Recovery, RegionChange};
+use crate::shard::lineage::Survivor;
+use crate::types::{ClusterId, ReplicaId, ShardId};
 
 const LONG: Duration = Duration::from_secs(600);
 
@@ -40,4 +41,22 @@ fn a_rejoin_reads_a_shard_from_the_cut_but_none_that_was_left_behind() {
 
     assert_eq!(rejoin::shards_to_read(&directory, &[DIRECTORY, ShardId(1), added, added]), [added]);
     assert_eq!(rejoin::require_old_files(&directory, added, 0, false), Ok(()));
+}
+
+#[test]
+fn an_old_shard_with_the_number_of_a_new_one_is_read_and_not_settled_by_its_node() {
+    let mut directory = promoted();
+    let source = (NodeId(3), &Survivor::default());
+    let recovery =
+        Recovery::plan(&directory, &Observed::default(), (DIRECTORY, ClusterId(99)), source, 1).unwrap();
+    directory.apply(&Change::Recover { recovery }).unwrap();
+
+    let id = ShardId(directory.highest_shard.0 + 1);
+    let replicas = (0..3).map(|at| (ReplicaId(at), NodeId(3 + at))).collect();
+    let shard = NewShard { id, sizes: Some(sizes()), existing: None, replicas };
+    directory.apply(&Change::AddShards { shards: [shard].into() }).unwrap();
+
+    assert!(rejoin::shards_to_read(&directory, &[]).is_empty());
+    assert_eq!(rejoin::shards_to_read(&directory, &[id]), [id]);
+    assert_eq!(directory.forks_for_unlisted(id, &[]), None);
 }

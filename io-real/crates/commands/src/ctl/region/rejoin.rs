@@ -104,7 +104,7 @@ fn old_files(
             .ask(&Request::Survivors { shard: shard.0 })
             .map_err(|error| FleetError::call(remote, error))?;
         let current = files.iter().filter(|it| !it.is_uploaded && !it.file.ends_with("abandoned"));
-        for it in current.clone().filter(|_| !directory.shards.contains_key(&shard)) {
+        for it in current.clone().filter(|_| rejoin::is_lost_shard(directory, shard)) {
             println!(
                 "shard {} was added during the cut, and is lost: afterwards, delete {} on node {}",
                 shard.0, it.file, remote.name
