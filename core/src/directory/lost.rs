@@ -21,6 +21,13 @@ impl Directory {
         .collect()
     }
 
+    /// The version that has made one of a shard's [forks](Self::fork_points).
+    pub(crate) fn version_of_fork(&self, shard: ShardId, fork: ForkPoint) -> Option<u64> {
+        let at = self.fork_points(shard).iter().position(|(_, point)| *point == fork)?;
+        let mut own = self.recoveries().filter(|(_, it)| it.plan.fork.shard == shard);
+        own.nth(at).map(|(version, _)| version)
+    }
+
     /// The last version in common with an older copy, if a recovery has given up later versions of that copy.
     #[must_use]
     pub fn last_shared_with(&self, old: &Self) -> Option<u64> {

@@ -6,6 +6,7 @@ use core::time::Duration;
 use super::*;
 use crate::shard::limits::Limits;
 use crate::shard::lineage::Survivor;
+use crate::shard::map::DIRECTORY;
 use crate::store::layout::Layout;
 use crate::store::superblock::ShardConfig;
 use crate::types::{ClusterId, ReplicaId, ShardId, TenantId};
@@ -81,4 +82,25 @@ pub(crate) fn recover(directory: &mut Directory, shard: ShardId, time: u64) -> C
     let through = recovery.plan.first;
     directory.apply(&Change::Recover { recovery }).unwrap();
     Change::Established { shard, through }
+}
+
+/// The log of a cluster with three nodes and one shard, with these further changes.
+pub(crate) fn log_with(changes: &[Change]) -> DirectoryLog {
+    let first = [founding(&["", "", ""], 1).change().unwrap(), Change::Complete, Change::Extend];
+    let mut log = DirectoryLog::default();
+    for change in first.iter().chain(changes) {
+        log.append(log.directory().version + 1, &change.encode());
+    }
+
+    assert!(!log.is_stuck());
+    log
+}
+
+/// A first recovery of the directory of [`log_with`].
+pub(crate) fn directory_recovery(generation: u64) -> Change {
+    let log = log_with(&[]);
+    let source = (NodeId(0), &Survivor::default());
+    let planned =
+        Recovery::plan(log.directory(), &Observed::default(), (DIRECTORY, ClusterId(77)), source, 1);
+    Change::Recover { recovery: Recovery { generation, ..planned.unwrap() } }
 }

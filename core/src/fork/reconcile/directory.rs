@@ -120,12 +120,23 @@ pub fn plan_directory(lost: &DirectoryLog, current: &DirectoryLog, own_key: Opti
     plan_after(shared, lost, current, own_key)
 }
 
+/// Whether the histories have given an id to different tenants after the version `shared`. A lost tenant that was created
+/// again with its id and its name is the same.
+pub(super) fn is_other_tenant(lost: &Directory, current: &Directory, shared: u64, id: TenantId) -> bool {
+    lost.tenant(id)
+        .zip(current.tenant(id))
+        .is_some_and(|(old, new)| new.since > shared && old.name != new.name)
+}
+
 fn plan_after(shared: u64, lost: &DirectoryLog, current: &DirectoryLog, own_key: Option<Key>) -> Vec<Step> {
     let newer = losses_after(current, shared);
     let step = |loss: Loss| {
         let is_set_since = newer.contains(&loss);
         let pair = Pair { lost: lost.directory(), current: current.directory(), is_set_since, own_key };
         match loss {
+            Loss::Repeat(Topic::Tenant(id)) if is_other_tenant(pair.lost, pair.current, shared, id) => {
+                pair.other_tenant(id)
+            }
             Loss::Repeat(Topic::Tenant(id)) => pair.tenant(id),
             Loss::Repeat(Topic::Node(id)) => pair.node(id),
             Loss::Repeat(Topic::Peer(name)) => Some(pair.peer(name)),
@@ -188,6 +199,19 @@ impl Pair<'_> {
                 "they have been set since, with a key that was withdrawn: remove that key with `tigerctl tenant update`".into(),
             ),
             Some(tenant) => repeat(vec![Request::SetTenant { id, name: tenant.name.clone(), keys: wanted.clone() }]),
+        };
+        Some(Step { what: format!("keys of tenant {}", self.lost.tenant(id)?.name), verdict })
+    }
+
+    /// The step for the keys of a lost tenant whose id another tenant has now.
+    fn other_tenant(&self, id: TenantId) -> Option<Step> {
+        let mut held = self.current.roster.tenants.get(&id).into_iter().flat_map(|it| &it.digests);
+        let verdict = if held.any(|key| self.lost.roster.withdrawn_digests.contains(&(id, *key))) {
+            Verdict::Waits(
+                "another tenant has its id, and a key that was withdrawn: remove that key with `tigerctl tenant update`".into(),
+            )
+        } else {
+            Verdict::OTHER_TENANT
         };
         Some(Step { what: format!("keys of tenant {}", self.lost.tenant(id)?.name), verdict })
     }

@@ -7,14 +7,15 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::{Planner, Shards, Step, Unreadable, Verdict, Witness, is_covered, plan_directory};
+use super::directory::is_other_tenant;
+use super::{Planner, Shards, Step, Unreadable, Verdict, Witness, describe, is_covered, plan_directory};
 use crate::chat::lost::LostChange;
-use crate::directory::{Directory, DirectoryLog, Refusal};
+use crate::directory::{Directory, DirectoryLog, Refusal, TenantEntry};
 use crate::errors::ErrorCode;
 use crate::order;
 use crate::shard::lineage::{ForkPlan, ForkPoint, Survivor};
 use crate::shard::map::FIRST_SHARD;
-use crate::types::ShardId;
+use crate::types::{ShardId, TenantId};
 
 /// A data file from before a fork.
 #[derive(Clone, Debug)]
@@ -192,8 +193,29 @@ impl Evidence {
             }
         }
 
-        plan.extend(Planner::new(shards, current.directory(), now).plan(&self.witnesses));
+        let reused = self.tenants_with_reused_ids(current.directory());
+        let mut witnesses = self.witnesses.clone();
+        for witness in &mut witnesses {
+            // A fork after the new tenant's creation has lost changes of the new tenant.
+            let forked_at = current.directory().version_of_fork(witness.shard, witness.fork);
+            let is_foreign =
+                |id: TenantId| reused.iter().any(|new| new.id == id && Some(new.since) > forked_at);
+            let foreign = witness.changes.extract_if(.., |it| is_foreign(it.tenant));
+            plan.extend(foreign.map(|it| Step { what: describe(&it), verdict: Verdict::OTHER_TENANT }));
+        }
+
+        plan.extend(Planner::new(shards, current.directory(), now).plan(&witnesses));
         plan
+    }
+
+    /// The current tenants whose ids a lost history has given to other tenants.
+    fn tenants_with_reused_ids<'a>(&self, current: &'a Directory) -> Vec<&'a TenantEntry> {
+        let mut reused = Vec::new();
+        for lost in self.directories.iter().map(DirectoryLog::directory) {
+            let Some(shared) = current.last_shared_with(lost) else { continue };
+            reused.extend(current.tenants.iter().filter(|it| is_other_tenant(lost, current, shared, it.id)));
+        }
+        reused
     }
 
     /// Judges a plan that has been carried out. `skipped` are the values of `--skip`.
@@ -225,7 +247,22 @@ impl Evidence {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chat::lost::LostKind;
+    use crate::directory::testing::{directory_recovery, log_with};
+    use crate::directory::{Change, TenantKeys};
     use crate::fork::reconcile::AWAITS_RELEASE;
+
+    struct Unreachable;
+
+    impl Shards for Unreachable {
+        fn query(&mut self, _: ShardId, _: &[u8]) -> Result<Vec<u8>, Unreadable> {
+            Err(Unreadable("no leader".into()))
+        }
+
+        fn random(&mut self) -> [u8; 16] {
+            [0; 16]
+        }
+    }
 
     fn old_file(node: &str, head: u64) -> OldFile {
         let survivor = Survivor { head, ..Survivor::default() };
@@ -249,5 +286,49 @@ mod tests {
         assert_eq!(evidence.conclude(&plan, true, &[]), Ok(Conclusion::Postpone(1)));
         assert!(evidence.conclude(&plan, true, &["waiting".into()]).is_err());
         assert!(evidence.conclude(&plan, false, &[]).is_err());
+    }
+
+    #[test]
+    fn a_lost_tenants_keys_and_revocations_do_not_reach_another_tenant_with_its_id() {
+        let id = TenantId(7);
+        let add = |name: &str| Change::AddTenant {
+            id,
+            name: name.into(),
+            shards: [FIRST_SHARD].into(),
+            is_dedicated: false,
+        };
+        let keys = TenantKeys { digests: [[1; 32]].into(), ..TenantKeys::default() };
+        let revocation = LostChange {
+            kind: LostKind::Revoke,
+            tenant: id,
+            room: String::new(),
+            user: "ada".into(),
+            epoch: 0,
+            number: 0,
+            time: 1,
+            id: None,
+            key: None,
+        };
+
+        let mut evidence = Evidence::default();
+        let lost = log_with(&[add("old"), Change::SetTenant { id, name: "old".into(), keys }]);
+        evidence.add_directory(None, "lost".into(), lost);
+        evidence.witnesses.push(Witness {
+            shard: FIRST_SHARD,
+            fork: ForkPoint::default(),
+            changes: [revocation].into(),
+        });
+
+        let plan_with = |name: &str| {
+            let current = log_with(&[directory_recovery(1), add(name), Change::TenantReady { id }]);
+            evidence.plan(&current, &mut Unreachable, None, 0)
+        };
+        let other = plan_with("new");
+        assert_eq!(other.iter().filter(|it| it.verdict == Verdict::OTHER_TENANT).count(), 2);
+        assert!(!other.iter().any(Step::is_repeat));
+
+        let same = plan_with("old");
+        assert!(same.iter().any(|it| it.what == "keys of tenant old" && it.is_repeat()));
+        assert!(same.iter().all(|it| it.verdict != Verdict::OTHER_TENANT));
     }
 }

@@ -136,6 +136,7 @@ pub enum Verdict {
 
 impl Verdict {
     const SET_SINCE: Self = Self::LeftOut("it has been set again since");
+    const OTHER_TENANT: Self = Self::LeftOut("its tenant is lost, and another has that id");
 
     fn command(shard: ShardId, command: Vec<u8>) -> Self {
         Self::Repeat { orders: vec![Order::Command { shard, command }], note: "" }
