@@ -7,8 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::codec::fields;
-use super::recovery::PROMOTED;
-use super::recovery::Recovery;
+use super::recovery::{ACCEPTED_OLDER, PROMOTED, Recovery};
 use super::state::{Change, Directory, NodeId, NodeState, Placed};
 use crate::shard::fork_id::ForkRank;
 use crate::shard::lineage::{Fork, ForkPlan, Lineage, LogTail};
@@ -69,7 +68,23 @@ impl Directory {
     /// Whether a node that has `other` should take this copy instead.
     #[must_use]
     pub fn supersedes(&self, other: &Self) -> bool {
-        !self.is_foreign(other.continuity.beginning) && self.position() > other.position()
+        !self.is_foreign(other.continuity.beginning)
+            && self.position() > other.position()
+            && !other.has_given_up(self.position().0)
+    }
+
+    /// Whether a generation outranks this copy only by a promotion that `recover --accept-older` has given up. Neither
+    /// copy may replace the other then: both have acknowledged writes, and no fork here says where their shards have parted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_given_up(&self, generation: u64) -> bool {
+        // A generation that follows the acceptance never has an earlier time.
+        let is_later_acceptance = |it: &Recovery| {
+            it.plan.fork.shard == DIRECTORY
+                && it.plan.source == Some(ACCEPTED_OLDER)
+                && it.generation % PROMOTED > generation % PROMOTED
+        };
+        generation > self.position().0 && self.recoveries().any(|(_, it)| is_later_acceptance(it))
     }
 
     pub(super) fn is_foreign(&self, beginning: u64) -> bool {

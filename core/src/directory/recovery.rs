@@ -19,6 +19,9 @@ use crate::wire::codec::{Malformed, Reader};
 /// What each promotion adds to the directory's generation, once it has forked a shard.
 pub(super) const PROMOTED: u64 = 1 << 32;
 
+/// The source that marks a recovery of the directory as that of `recover --accept-older`. Its group forks no file.
+pub(super) const ACCEPTED_OLDER: ReplicaId = ReplicaId(u16::MAX);
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Recovery {
@@ -153,7 +156,7 @@ impl Recovery {
         let host = entry.staying().find(|it| observed.live(it.node).is_some()).ok_or_else(no_quorum)?;
         let first = (host.node, &Survivor::default());
         let mut recovery = Self::place(directory, observed, (entry, id), first, unix_seconds)?;
-        recovery.plan.source = None;
+        recovery.plan.source = Some(ACCEPTED_OLDER);
         Ok(recovery)
     }
 

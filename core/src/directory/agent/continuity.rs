@@ -51,6 +51,8 @@ pub(super) struct Continuity {
     pub(super) is_switching: bool,
     /// When the last frame from another beginning came.
     foreign_at: Option<Instant>,
+    /// The nodes that have been reported for following a promotion that was given up.
+    given_up: BTreeSet<NodeId>,
     set_aside: BTreeSet<(ShardId, ReplicaId)>,
 }
 
@@ -156,6 +158,7 @@ impl Agent {
         }
         match message {
             _ if theirs == ours => return false,
+            _ if self.directory().has_given_up(theirs.0) => self.report_given_up(node),
             _ if theirs > ours && node.is_some() => self.fetch_edition(from, theirs, message),
             _ if theirs > ours || self.node().is_none() => {}
             Message::Heartbeat { .. } => {
@@ -165,6 +168,16 @@ impl Agent {
             _ => {}
         }
         true
+    }
+
+    fn report_given_up(&mut self, node: Option<NodeId>) {
+        if let Some(NodeId(id)) = node.filter(|it| self.continuity.given_up.insert(*it)) {
+            let text = format!(
+                "the node with id {id} follows a promotion that `recover --accept-older` has given up, and is ignored: \
+                 stop it, and export what you need from its files"
+            );
+            self.outputs.push_back(Output::Note { text, is_problem: true });
+        }
     }
 
     fn fetch_edition(&mut self, from: Address, theirs: Edition, message: &Message) {
@@ -233,5 +246,88 @@ impl Agent {
                 ),
             })
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::directory::agent::AgentConfig;
+    use crate::directory::recovery::PROMOTED;
+    use crate::directory::testing::{cluster, directory_recovery, log_with, sizes};
+    use crate::pool::{Class, Pool};
+    use crate::types::{ClusterId, Now};
+
+    const ACCEPTED_AT: u64 = 1_000;
+
+    fn agent(node: u16, change: Change) -> Agent {
+        let config = AgentConfig {
+            cluster: ClusterId(1),
+            address: NodeId(node).address(),
+            nodes: Vec::new(),
+            tenants: Vec::new(),
+            shards: Some(1),
+            sizes: sizes(),
+            directory_sizes: sizes(),
+            first: None,
+            memory_mib: u64::MAX,
+            chunk: 4096,
+        };
+        Agent::new(config, log_with(&[change]), Pool::new(&[Class { size: 8192, count: 16 }]), Now::default())
+    }
+
+    fn acceptance() -> Change {
+        let (directory, mut observed) = cluster(&["", "", ""], 1);
+        for report in observed.nodes.values_mut().flat_map(|node| &mut node.report.replicas) {
+            report.quorum = 2;
+        }
+        Recovery::plan_later_generation(&directory, &observed, ClusterId(99), ACCEPTED_AT)
+            .unwrap()
+            .into_change()
+    }
+
+    /// Delivers a heartbeat and all waiting frames. Returns the number of the sender's warnings.
+    fn deliver(from: &mut Agent, to: &mut Agent) -> usize {
+        from.send(to.config.address, &Message::Heartbeat { log_end: from.log.end(), report: None });
+
+        let mut warnings = 0;
+        while let Some(output) = from.poll() {
+            match output {
+                Output::Send { frame, .. } => to.on_frame(Now::default(), from.config.address, &frame),
+                Output::Note { is_problem: true, .. } => warnings += 1,
+                _ => {}
+            }
+        }
+        warnings
+    }
+
+    /// Lets two agents gossip. Returns the number of their warnings.
+    fn meet(one: &mut Agent, other: &mut Agent) -> usize {
+        (0..4).map(|_| deliver(one, other) + deliver(other, one)).sum()
+    }
+
+    #[test]
+    fn neither_an_accepted_copy_nor_the_promotion_that_it_gave_up_yields() {
+        let promotion = PROMOTED + ACCEPTED_AT - 1;
+        let mut accepted = agent(0, acceptance());
+        let mut promoted = agent(1, directory_recovery(promotion));
+
+        assert_eq!(meet(&mut accepted, &mut promoted), 1);
+        assert_eq!(accepted.directory().position().0, ACCEPTED_AT);
+        assert_eq!(promoted.directory().position().0, promotion);
+        assert!(!promoted.directory().supersedes(accepted.directory()));
+        assert!(!accepted.directory().supersedes(promoted.directory()));
+    }
+
+    #[test]
+    fn a_promotion_replaces_an_earlier_acceptance_and_a_later_recovery() {
+        let promotion = PROMOTED + ACCEPTED_AT + 1;
+        for change in [acceptance(), directory_recovery(ACCEPTED_AT + 2)] {
+            let mut old = agent(0, change);
+            let mut promoted = agent(1, directory_recovery(promotion));
+
+            assert_eq!(meet(&mut old, &mut promoted), 0);
+            assert_eq!(old.directory().position().0, promotion);
+        }
     }
 }

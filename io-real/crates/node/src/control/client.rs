@@ -173,9 +173,22 @@ fn ask_others<T: Send + 'static>(
 
 /// The longest directory log among the other nodes that answer quickly. It is empty if none has one.
 pub fn fetch_directory(config: &Config, credentials: &Arc<Credentials>) -> DirectoryLog {
+    fetch_directory_for(&DirectoryLog::default(), config, credentials)
+}
+
+/// Like [`fetch_directory`], without the copies that `known` has given up.
+fn fetch_directory_for(
+    known: &DirectoryLog,
+    config: &Config,
+    credentials: &Arc<Credentials>,
+) -> DirectoryLog {
     let answers = ask_others(config, credentials, |remote| remote.directory(&DirectoryLog::default()).ok());
     let (mut end, mut longest) = (Instant::now() + CONNECT, DirectoryLog::default());
     while let Ok(log) = answers.recv_timeout(end.saturating_duration_since(Instant::now())) {
+        if known.directory().has_given_up(log.directory().position().0) {
+            continue;
+        }
+
         end = end.min(Instant::now() + if log.directory().exists() { OTHER_IDS } else { AFTER_NO_LOG });
         if log.directory().supersedes(longest.directory()) {
             longest = log;
@@ -189,7 +202,7 @@ pub fn learn_directory(config: &mut Config, credentials: &mut Arc<Credentials>) 
     // All the nodes of the file may have been replaced by ones that only the last copy lists.
     let (mut wider, cached) = (config.clone(), config.last_directory());
     wider.adopt(cached.directory());
-    let log = fetch_directory(&wider, &wider.renew(credentials));
+    let log = fetch_directory_for(&cached, &wider, &wider.renew(credentials));
     // Nodes that have lost their volumes have an older copy or none, and still use the keys of the newest.
     let newest = if cached.directory().supersedes(log.directory()) { &cached } else { &log };
     adopt_directory(config, credentials, newest);
