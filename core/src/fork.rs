@@ -70,7 +70,7 @@ fn is_joining(superblock: &Superblock) -> bool {
 }
 
 fn load(sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Stopped, ForkError> {
-    match Stopped::read_sealed(sealing, read).map_err(ForkError::Read)? {
+    match Stopped::read_survivor(sealing, read).map_err(ForkError::Read)? {
         stopped if stopped.is_state_lost() => Err(ForkError::NoState),
         stopped if is_joining(&stopped.superblock) || stopped.executed() == 0 => Err(ForkError::Empty),
         stopped => Ok(stopped),
@@ -128,7 +128,7 @@ pub fn apply(
     let stopped = load(sealing, &mut |offset, into| file.read(offset, into).is_ok())?;
     let (old, head) = (&stopped.superblock, stopped.executed());
     if old.config.replica == plan.first {
-        return Ok(());
+        return rewrite_superblock(file);
     }
     if head < plan.fork.op {
         return Err(ForkError::TooShort { expected: plan.fork.op, found: head });
@@ -142,7 +142,7 @@ pub fn apply(
     let layout = old.config.layout;
     let (slots, blank) = (u64::from(layout.wal_slots), vec![0; layout.slot_sectors as usize * SECTOR]);
     let end = stopped.view().op + u64::from(stopped.head_uncertain || old.members.is_unknown());
-    for op in head + 1..=end.min(old.checkpoint.op() + slots) {
+    for op in head + 1..=end.max(old.suffix_head()).min(old.checkpoint.op() + slots) {
         file.write(layout.slot_offset((op % slots) as u32), &blank).map_err(|_| ForkError::Write)?;
     }
     // The last entry could be a change of the members that the superblock does not show yet.
@@ -159,6 +159,12 @@ pub fn apply(
         (new.lineage, new.home) = (new.lineage.saturating_add(1), None);
     });
     changed.map(drop).map_err(failure)
+}
+
+/// Completes a change that a crash may have interrupted. Otherwise the new superblock could be unflushed, or be in only
+/// one pair of copies, and the file would return to its old replica when one of those is damaged.
+fn rewrite_superblock(file: &mut dyn DataFile) -> Result<(), ForkError> {
+    rotation::change(file, |_| ()).map(drop).map_err(failure)
 }
 
 fn failure(error: Failed) -> ForkError {

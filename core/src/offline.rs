@@ -91,6 +91,12 @@ impl Stopped {
         Self::read_to(None, sealing, read)
     }
 
+    /// Reads what a recovery can keep of a file: its log [up to the first gap](Self::until_gap).
+    #[doc(hidden)]
+    pub fn read_survivor(sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Self, ReadError> {
+        Self::read_sealed(sealing.clone(), read)?.until_gap(sealing, read)
+    }
+
     /// Returns the state at op [`Self::proven`], reading the file again if more was executed. Later
     /// entries may never have been acknowledged and may yet be replaced.
     pub fn until_proven(self, sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Self, ReadError> {
@@ -100,8 +106,60 @@ impl Stopped {
         Self::read_to(Some(self.proven), sealing, read)
     }
 
+    /// Returns the state at the last entry before a gap, as if the log ended there. A replica links its log from the head
+    /// down, so it executes nothing until a peer has filled the gap. A recovery has no such peer.
+    ///
+    /// A view change may have replaced the last of these entries, so [`Self::proven`] and the superblock's commit can fall.
+    #[doc(hidden)]
+    pub fn until_gap(self, sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Self, ReadError> {
+        let Some((above, ..)) = self.log().next() else { return Ok(self) };
+        let last = self.last_linked_below(above.op.get() - 1, sealing.as_deref(), read);
+        if self.is_state_lost() || last.op.get() <= self.executed() {
+            return Ok(self);
+        }
+
+        // The entries of one view form one chain.
+        let certain = if last.view == above.view { last.op.get() } else { self.superblock.checkpoint.op() };
+        let superblock =
+            Superblock { commit: self.superblock.commit.min(certain), ..self.superblock.clone() };
+        drop(self);
+
+        let shortened = Superblock { suffix: vec![last], ..superblock.clone() };
+        let stopped = Self::replay(shortened.zone(), shortened, None, sealing, read)?;
+        Ok(Self { superblock, ..stopped })
+    }
+
+    /// The last header below op `end` that intact entries link to the checkpoint.
+    fn last_linked_below(
+        &self,
+        end: u64,
+        sealing: Option<&dyn Sealing>,
+        read: &mut ReadAt<'_>,
+    ) -> EntryHeader {
+        let mut last = self.superblock.checkpoint.header;
+        for op in self.superblock.checkpoint.op() + 1..end {
+            let found = self.examine(op, sealing, read, &mut Vec::new());
+            let Some(SlotFound::Entry { header, .. }) = found else { break };
+            if header.parent != last.digest() || header.view.get() > self.superblock.log_view {
+                break;
+            }
+            last = header;
+        }
+        last
+    }
+
     fn read_to(proven: Option<u64>, sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Self, ReadError> {
-        let (mut zone, superblock) = open(read)?;
+        let (zone, superblock) = open(read)?;
+        Self::replay(zone, superblock, proven, sealing, read)
+    }
+
+    fn replay(
+        mut zone: Vec<u8>,
+        superblock: Superblock,
+        proven: Option<u64>,
+        sealing: Sealer,
+        read: &mut ReadAt<'_>,
+    ) -> Result<Self, ReadError> {
         if superblock.birth != Birth::Born || superblock.has_vote_of_another_disk() {
             // An offline reader needs neither bootstrap nor a vote.
             zone = Superblock { birth: Birth::Born, disk: None, ..superblock.clone() }.zone();

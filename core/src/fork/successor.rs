@@ -3,7 +3,7 @@
 //! Invariant: it changes only the superblock, and only of a file whose entries the fork has all kept (I99). The replica
 //! gets its vote like any other that joins.
 
-use super::{ForkError, failure, is_ahead, load, suffix};
+use super::{ForkError, failure, is_ahead, load, rewrite_superblock, suffix};
 use crate::offline;
 use crate::shard::lineage::ForkPlan;
 use crate::shard::membership::Members;
@@ -29,7 +29,7 @@ pub fn make_successor(
     let read = &mut |offset, into: &mut [u8]| file.read(offset, into).is_ok();
     let (_, old) = offline::open(read).map_err(ForkError::Read)?;
     if old.config.replica == replica {
-        return Ok(true);
+        return rewrite_superblock(file).map(|()| true);
     }
     // Only a mirror's entries are all committed.
     if !old.members.is_mirror || is_ahead(&sealing, read, forks)? {

@@ -55,7 +55,7 @@ impl StoredFile {
 
     fn search(&self, fork: ForkPoint) -> Findings {
         let mut read = |offset, into: &mut [u8]| self.image.read(offset, into);
-        let stopped = Stopped::read_sealed(self.keys.clone(), &mut read)
+        let stopped = Stopped::read_survivor(self.keys.clone(), &mut read)
             .map_err(|error| Unreadable(format!("{error:?}")))?;
 
         let mut changes = Changes(Vec::new());

@@ -60,7 +60,7 @@ impl World<'_> {
         let source = self.file_on(host, (shard, plan.source?))?;
         let disk = self.processes[source].disk.as_ref()?;
         let mut read = |offset, into: &mut [u8]| disk.read_now(offset, into).is_ok();
-        let file = Stopped::read_sealed(self.current_keys(source), &mut read).ok()?;
+        let file = Stopped::read_survivor(self.current_keys(source), &mut read).ok()?;
         Some((source, file))
     }
 

@@ -1,9 +1,9 @@
-//! The entry of a handover, and what a data file keeps when it becomes a mirror.
+//! The entry of a handover, and what a data file keeps when it is forked or becomes a mirror.
 
 use super::*;
 use crate::fork::{self, ForkError};
 use crate::shard::lineage::{Fork, ForkPlan, MirrorTerms, Survivor};
-use crate::store::rotation::DataFile;
+use crate::store::rotation::{self, DataFile};
 use crate::vsr::mirror::commit_in_handover;
 use crate::wire::entry::Requests;
 
@@ -294,4 +294,77 @@ fn a_rejoin_keeps_the_log_up_to_the_entry_that_the_promotion_names() {
     let mut terms = after_rejoin(LAST);
     terms.forks[0].tail = mirror().assess().tail;
     assert_eq!(File::of(Stored::at(LAST)).convert(&terms), Ok(LAST));
+}
+
+/// A backup that knows its whole log to be committed, and cannot read op 24. Its last entry is from this view.
+fn with_gap(view: u64) -> File {
+    let stored = Stored::at(LAST);
+    let mut last = *stored.one.journal.header(LAST).unwrap();
+    let mut below = *stored.one.journal.header(LAST - 1).unwrap();
+    below.view = view.into();
+    last.view = view.into();
+    last.parent = below.digest();
+
+    let mut file = File::of(stored);
+    let changed = rotation::change(&mut file, |new| {
+        new.view = view;
+        new.log_view = view;
+        new.commit = LAST;
+        new.suffix = vec![last, below];
+    });
+    changed.unwrap();
+    file.bytes[config(0).layout.slot_offset(24) as usize] ^= 1;
+    file
+}
+
+#[test]
+fn a_fork_keeps_the_entries_before_a_gap_also_if_it_is_killed_at_any_write() {
+    let mut original = with_gap(0);
+    let survivor = original.assess();
+    assert_eq!((survivor.head, survivor.committed), (23, 23));
+
+    let plan = after_recovery_from(&mut original).forks[0];
+    let completes = |writes_left| {
+        let mut file = File { writes_left, ..original.clone() };
+        let first = fork::apply(&mut file, None, None, &plan);
+        file.writes_left = usize::MAX;
+        assert_eq!(fork::apply(&mut file, None, None, &plan), Ok(()));
+
+        let forked = rotation::superblock(&mut file).unwrap();
+        assert_eq!((forked.commit, forked.suffix_head()), (23, 23));
+        first.is_ok()
+    };
+    assert!((0..20).any(completes));
+}
+
+#[test]
+fn the_commit_of_a_later_view_does_not_prove_the_entries_before_a_gap() {
+    let survivor = with_gap(2).assess();
+    assert_eq!((survivor.head, survivor.committed), (23, 23 - u64::from(config(0).pipeline)));
+}
+
+/// Kills a conversion of a mirror at each write, and repeats it.
+fn assert_no_old_superblock_remains(convert: &dyn Fn(&mut File) -> bool) {
+    let original = mirror();
+    let completes = |writes_left| {
+        let mut file = File { writes_left, ..original.clone() };
+        let is_complete = convert(&mut file);
+        file.writes_left = usize::MAX;
+        assert!(convert(&mut file));
+
+        for copy in Superblock::read_copies(&file.bytes) {
+            assert!(!copy.unwrap().members.is_mirror, "killed after {writes_left} writes");
+        }
+        is_complete
+    };
+    assert!((0..10).any(completes));
+}
+
+#[test]
+fn a_repeated_fork_leaves_no_superblock_of_the_mirror() {
+    let forks = after_recovery(LAST).forks;
+    assert_no_old_superblock_remains(&|file| fork::apply(file, None, None, &forks[0]).is_ok());
+    assert_no_old_superblock_remains(&|file| {
+        fork::make_successor(file, None, None, ReplicaId(101), &forks) == Ok(true)
+    });
 }

@@ -291,10 +291,17 @@ fn attempt(
     if !is_same_snapshot(&before, &superblock(read)?) {
         return Err(Failed::Advanced);
     }
-    let stopped = opened.map_err(BackupError::from)?;
+    let mut stopped = opened.map_err(BackupError::from)?;
     if stopped.is_state_lost() {
         return Err(BackupError::StateLost.into());
     }
+
+    let damaged = stopped.missing(sealing.as_deref(), read).into_iter().filter(|missing| missing.is_damaged);
+    let damaged: Vec<u64> = damaged.map(|missing| missing.op).collect();
+    if without_damaged {
+        stopped = stopped.until_gap(sealing.clone(), read).map_err(BackupError::from)?;
+    }
+
     let missing = copy_blocks(&stopped, sealing.as_deref(), read, blocks)?;
     let (head, entries, log) = copy_log(&stopped, sealing.as_deref(), read, output)?;
     let now = superblock(read)?;
@@ -304,8 +311,6 @@ fn attempt(
     if let Some(address) = missing {
         return Err(BackupError::BlockDamaged(address).into());
     }
-    let damaged = stopped.missing(sealing.as_deref(), read).into_iter().filter(|missing| missing.is_damaged);
-    let damaged: Vec<u64> = damaged.map(|missing| missing.op).collect();
     match damaged.first() {
         Some(_) if !without_damaged => return Err(Failed::Damaged(damaged)),
         Some(op) => {

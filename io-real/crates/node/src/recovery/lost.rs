@@ -191,7 +191,7 @@ pub(crate) fn export(
     let mut file = DirectReader::open(path).in_file(path)?;
     let sealing = sealer(config, path)?;
     let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
-    let stopped = Stopped::read_sealed(sealing.clone(), &mut read).in_file(path)?;
+    let stopped = Stopped::read_survivor(sealing.clone(), &mut read).in_file(path)?;
 
     read_lost(&stopped, fork, sealing.as_deref(), &mut read, &mut Lines { content, send })
         .map_err(HistoryError::from)
