@@ -20,10 +20,13 @@ pub(super) struct Room {
 impl Room {
     /// Whether entry `seq` can be this message. An entry is not reported if it is removed in the turn that adds it, and
     /// has no body if it is erased by then.
-    pub(super) fn may_hold(&self, seq: u64, body: &str) -> bool {
+    ///
+    /// After a fork, the entry that was reported at that position may be the other side's.
+    pub(super) fn may_hold(&self, seq: u64, body: &str, is_forked: bool) -> bool {
         let may_be_unreported = seq < self.first || self.is_deleted;
         let fits = |stored: &String| stored == body || stored.is_empty() || body.is_empty();
-        self.bodies.get(&seq).map_or(may_be_unreported, |stored| stored.iter().any(fits))
+        let Some(stored) = self.bodies.get(&seq) else { return may_be_unreported };
+        stored.iter().any(fits) || (is_forked && may_be_unreported)
     }
 
     pub(super) fn find(&self, body: &str) -> Option<u64> {
@@ -96,5 +99,20 @@ pub(super) mod testing {
             .err()
             .map(|found| found.what)
             .unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reported_entry_excludes_another_unless_one_side_of_a_fork_has_removed_its_position() {
+        let mut room = Room { bodies: [(1, vec!["a".into()])].into(), ..Room::default() };
+        assert!(!room.may_hold(1, "b", true));
+
+        room.is_deleted = true;
+        assert!(!room.may_hold(1, "b", false));
+        assert!(room.may_hold(1, "b", true));
     }
 }

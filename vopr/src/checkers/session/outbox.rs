@@ -41,6 +41,7 @@ pub struct Outbox {
     queued: usize,
     /// The operations that have forked a shard, while nodes may still serve its old history.
     forking: BTreeSet<Operation>,
+    is_forked: bool,
 }
 
 impl Checker for Outbox {
@@ -53,6 +54,7 @@ impl Checker for Outbox {
             ClientEvent::Session(event) => return self.on_event(event),
             ClientEvent::Notice(Notice::Forked(fork)) => {
                 self.forking.insert(fork.cause);
+                self.is_forked = true;
                 self.by_body.values_mut().for_each(|message| message.spans_fork = true);
             }
             ClientEvent::Notice(Notice::Ended(operation, _)) => _ = self.forking.remove(operation),
@@ -165,7 +167,7 @@ impl Outbox {
         let message = &self.by_body[body];
         let room = &message.room;
         let is_true = match outcome {
-            Outcome::Stored { epoch, seq } => self.rooms.get(room, epoch).may_hold(seq, body),
+            Outcome::Stored { epoch, seq } => self.rooms.get(room, epoch).may_hold(seq, body, self.is_forked),
             _ if message.spans_fork => true,
             // The workload checks that any other error has followed an attempt with an unknown outcome.
             Outcome::Uncertain { code } => {

@@ -88,7 +88,7 @@ impl Resume {
             Feed::Entry { epoch, seq, ref body } => {
                 let is_next = (epoch, seq) == (at.epoch, at.next) && at.skipped_to == 0;
                 (
-                    is_next && self.rooms.get(name, epoch).may_hold(seq, body),
+                    is_next && self.rooms.get(name, epoch).may_hold(seq, body, self.is_forked),
                     Some(Cursor { next: seq + 1, ..at }),
                 )
             }
