@@ -286,6 +286,7 @@ fn without_quorum<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::directory::commands::recover::NewGroup;
 
     #[test]
     fn a_later_generation_ends_the_wait_for_a_lost_fork_and_forks_no_rooms() {
@@ -308,5 +309,26 @@ mod tests {
         assert!(!lost.iter().any(|id| directory.fork_rank().precedes(cluster, *id)));
         assert!(directory.lineage().forks().is_empty());
         assert!(recovery.resolve_request(&directory, &observed).unwrap().is_none());
+    }
+
+    #[test]
+    fn a_node_has_lost_the_order_if_its_directory_lacks_the_recovery() {
+        let (mut directory, mut observed) = crate::directory::testing::cluster(&["", "", ""], 1);
+        for report in observed.nodes.values_mut().flat_map(|node| &mut node.report.replicas) {
+            report.quorum = 2;
+        }
+
+        let recovery = Recovery::plan_later_generation(&directory, &observed, ClusterId(99), 101).unwrap();
+        let group = NewGroup {
+            plan: recovery.plan,
+            nodes: Vec::new(),
+            generation: recovery.generation,
+            source: None,
+            down: Vec::new(),
+        };
+        assert!(group.has_lost_order(&directory));
+
+        directory.apply(&recovery.into_change()).unwrap();
+        assert!(!group.has_lost_order(&directory));
     }
 }

@@ -3,7 +3,6 @@
 use tigerchat_core::directory::commands::recover::{NewGroup, RecoveryPlan, RecoveryTask};
 use tigerchat_core::directory::{Directory, Recovery, Request};
 use tigerchat_core::shard::lineage::ForkPlan;
-use tigerchat_core::shard::map::DIRECTORY;
 
 use super::Rescue;
 use crate::observe::conclusions::Conclusion;
@@ -68,8 +67,8 @@ impl World<'_> {
         }
     }
 
-    /// Returns false if the operator interrupts the wait, because the group's first node has refused or lost the order,
-    /// or logs that it cannot fork its file.
+    /// Returns false if the group's first node has refused or lost the order, or if the operator interrupts the wait
+    /// because that node logs that it cannot fork its file.
     fn await_group(&mut self, rescue: &mut Rescue, group: &NewGroup, host: Place) -> Option<bool> {
         let is_own = |plan: &ForkPlan| plan.fork.shard == group.shard() && plan.first == group.plan.first;
         self.retry_step(|world| {
@@ -77,8 +76,7 @@ impl World<'_> {
             let survey = world.ask_nodes(&rescue.nodes);
             let Some(obstacle) = group.obstacle(rescue.log.directory(), &survey) else { return Ok(true) };
 
-            let lacks_order = group.shard() == DIRECTORY
-                && world.agent(host).is_some_and(|it| !it.directory().forks_of(DIRECTORY).iter().any(is_own));
+            let lacks_order = world.agent(host).is_some_and(|it| group.has_lost_order(it.directory()));
             if lacks_order || world.cluster.faults.failed_forks.iter().any(is_own) {
                 Ok(false)
             } else {

@@ -9,7 +9,7 @@ use super::{Candidate, Choice, Inquiry, Location, Situation};
 use crate::directory::commands::{Survey, title};
 use crate::directory::{Directory, DirectoryLog, ForkSource, Recovery, RecoveryPlanner, Refusal};
 use crate::shard::lineage::ForkPlan;
-use crate::shard::map::FIRST_SHARD;
+use crate::shard::map::{DIRECTORY, FIRST_SHARD};
 use crate::types::ShardId;
 
 /// A [`Recovery`] with its nodes by name, which a cluster without a directory can have too.
@@ -34,6 +34,14 @@ impl NewGroup {
     #[must_use]
     pub fn copies(&self) -> usize {
         self.nodes.len() - self.down.len()
+    }
+
+    /// Whether the order must be given again, to judge by the directory of the group's first node. That node accepts a
+    /// recovery of the directory before it has stored it, so a crash can lose the order. Other orders are durable by then.
+    #[must_use]
+    pub fn has_lost_order(&self, of_first_node: &Directory) -> bool {
+        self.shard() == DIRECTORY
+            && !of_first_node.forks_of(DIRECTORY).iter().any(|it| it.first == self.plan.first)
     }
 
     /// `None` once the group has a leader, and a voter on each of its nodes that was up.

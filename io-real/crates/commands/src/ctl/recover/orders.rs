@@ -12,6 +12,7 @@ use tigerchat_core::directory::commands::recover::{
 use tigerchat_core::directory::commands::region::plan_directory_fork;
 use tigerchat_core::directory::commands::{Survey, title};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::shard::map::DIRECTORY;
 use tigerchat_core::types::{ClusterId, ShardId};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_node::audit::statement::Action;
@@ -58,6 +59,7 @@ pub(super) fn carry_out(
             RecoveryTask::OrderDirectory => order_directory(fleet, &order, &plan.log)?,
             RecoveryTask::OrderShard => _ = fleet.change(&Action::Recover { order, directory: None })?,
             RecoveryTask::OrderSingleShard => order_single_shard(fleet, survey, &order)?,
+            RecoveryTask::Await if group.shard() == DIRECTORY => wait_for_directory(fleet, group, timeout)?,
             RecoveryTask::Await => wait(fleet, group, timeout)?,
             RecoveryTask::Report => report(group),
         }
@@ -142,6 +144,28 @@ pub(super) fn wait(fleet: &mut Fleet, group: &NewGroup, timeout: Duration) -> Re
     let mut look = |fleet: &mut Fleet| {
         let survey = survey_of(&fleet.survey());
         Ok(group.obstacle(fleet.directory(), &survey))
+    };
+    fleet.poll(timeout, &mut look).map(drop)
+}
+
+/// Like [`wait`], but it fails as soon as the group's first node answers without the order.
+fn wait_for_directory(fleet: &mut Fleet, group: &NewGroup, timeout: Duration) -> Result<(), FleetError> {
+    let node = &group.nodes[0];
+    let mut look = |fleet: &mut Fleet| {
+        let survey = survey_of(&fleet.survey());
+        let obstacle = group.obstacle(fleet.directory(), &survey);
+        if obstacle.is_none() || !survey.is_up(node) {
+            return Ok(obstacle);
+        }
+
+        let remote = fleet.remotes.iter_mut().find(|remote| remote.name == *node);
+        let log = remote.and_then(|remote| remote.directory(&DirectoryLog::default()).ok());
+        if log.is_some_and(|log| group.has_lost_order(log.directory())) {
+            return Err(impossible(format!(
+                "node {node} has restarted before it stored the order: repeat the command"
+            )));
+        }
+        Ok(obstacle)
     };
     fleet.poll(timeout, &mut look).map(drop)
 }
