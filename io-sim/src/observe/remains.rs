@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use tigerchat_core::machine::Machine as _;
 use tigerchat_core::store::layout::{PAYLOAD, SECTOR};
 use tigerchat_core::store::sector::filled;
 use tigerchat_core::types::{ReplicaId, ShardId};
