@@ -112,6 +112,14 @@ impl NodeClock {
         let Address::Replica { replica, .. } = from else { return None };
         let (trip, is_first) = (self.mono.since(asked), self.samples().next().is_none());
         let known = self.comparison.samples.get_mut(&replica)?;
+
+        // A node that has booted since its last answer has only its system clock. That answer may be all that is left of
+        // the cluster's time.
+        let has_agreed_sample = known.is_some_and(|it| it.is_agreed && self.mono.since(it.asked) <= FRESH);
+        if has_agreed_sample && flags & AGREED == 0 && self.standing != Standing::Agreed {
+            return None;
+        }
+
         if asked <= self.mono && trip <= ANSWERS && known.is_none_or(|known| known.asked < asked) {
             let origin = origin_of(Now { mono: asked.after(trip / 2), wall: UnixNanos(header.b.get()) });
             *known = Some(Sample { origin, is_agreed: flags & AGREED != 0, asked });

@@ -33,8 +33,13 @@ impl Nodes {
 
     /// Runs for eight seconds, and returns how far the time of each running node is ahead.
     fn run(&mut self) -> Vec<u64> {
+        self.run_rounds(16)
+    }
+
+    /// Like [`Self::run`], for rounds of half a second.
+    fn run_rounds(&mut self, rounds: u32) -> Vec<u64> {
         let mut times = Vec::new();
-        for _ in 0..16 {
+        for _ in 0..rounds {
             self.elapsed += SECOND / 2;
             let readings = [0, 1, 2].map(|at| self.system(at)).into_iter().zip(&mut self.clocks);
             times = readings.filter_map(|(system, clock)| Some(clock.as_mut()?.read(system).0)).collect();
@@ -108,4 +113,15 @@ fn a_step_forward_ends_a_dispute_only_when_it_is_confirmed() {
     nodes.clock(1).confirm();
     assert_eq!(nodes.run(), [DAY; 2]);
     assert_eq!(nodes.clock(0).state().standing, Standing::Agreed);
+}
+
+#[test]
+fn a_booting_node_keeps_the_agreed_time_of_a_node_that_then_boots_too() {
+    let mut nodes = Nodes::start([0; 3], &[0, 1]);
+    nodes.ahead[0] = DAY;
+    nodes.clocks[0] = Some(NodeClock::new(nodes.system(0)));
+    nodes.run_rounds(1);
+    assert_eq!(nodes.clock(0).state().standing, Standing::Checking);
+
+    assert_eq!(nodes.boot(&[1]), [0; 2]);
 }
