@@ -75,6 +75,7 @@ impl World<'_> {
             }
         }
         drop(clock);
+        self.correct_clock_without_reference(host);
         frames.into_iter().for_each(|frame| self.send_for_agent(host, frame));
     }
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use tigerchat_core::clock::{NodeClock, Standing};
+use tigerchat_core::clock::{NodeClock, STEP_MAX, Standing};
 use tigerchat_core::directory::health::Fact;
 use tigerchat_core::types::{Instant, Now, UnixNanos};
 
@@ -77,6 +77,16 @@ impl MachineClock {
         self.boots_with_step && self.node.state().standing != Standing::Agreed
     }
 
+    /// Whether it has booted with a clock that was ahead, and its comparison has ended without an agreed time.
+    fn is_ahead_without_reference(&mut self, now: Instant) -> bool {
+        if !self.is_unverified() || self.node.state().standing == Standing::Checking {
+            return false;
+        }
+
+        let right = self.skew.read(now).wall.0.saturating_add_signed(self.source_s * 1_000_000_000);
+        Duration::from_nanos(self.read(now).wall.0.saturating_sub(right)) > STEP_MAX
+    }
+
     pub(crate) fn heal(&mut self) {
         self.step_s = 0;
     }
@@ -115,6 +125,18 @@ impl World<'_> {
         };
         if boots_wrong && self.is_running(Operation::Recovery) && !(0..self.nodes()).any(has_time) {
             self.clock(host).heal();
+            self.tally(Tally::Excused("sole-survivor-clock"));
+        }
+    }
+
+    /// Corrects and confirms a clock that is ahead, if its comparison during a recovery has found no node with the cluster's
+    /// time. The nodes that had that time at the boot may be in the other region, or may have failed before they answered.
+    pub(super) fn correct_clock_without_reference(&mut self, host: Place) {
+        let is_wrong = host < self.nodes() && self.clock(host).is_ahead_without_reference(self.now);
+        if is_wrong && self.is_running(Operation::Recovery) {
+            self.clock(host).heal();
+            self.clock(host).read(self.now);
+            self.clock(host).node.confirm();
             self.tally(Tally::Excused("sole-survivor-clock"));
         }
     }
