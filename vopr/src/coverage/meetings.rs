@@ -51,7 +51,7 @@ impl Tracker {
                 }
             }
             Tally::Audited(operation) => {
-                *self.meetings.audits.entry(operation.name().into()).or_default() += 1
+                *self.meetings.audits.entry(operation.name().into()).or_default() += 1;
             }
             Tally::Judged { replies, during_faults } => {
                 self.meetings.replies += u64::from(replies);
