@@ -3,7 +3,7 @@
 use tigerchat_core::wire::frame::Command;
 
 use super::shapes::of_replicas;
-use crate::drills::Condition::{Committed, Head, Members, NewLeader, Transferring};
+use crate::drills::Condition::{Beyond, Committed, Head, Members, NewLeader};
 use crate::drills::Step::{
     Change, CorruptEntry, Crash, CrashForever, DropFrames, Hold, Lead, Note, Partition, PowerCut, Propose,
     Read, Reconnect, Release, Replace, Start, Until, Wait,
@@ -240,12 +240,12 @@ pub(super) const CHANGE_WHILE_A_STANDBY_JOINS: Script = Script {
     victim: None,
     steps: &[
         // The standby must enter a later view, whose log does not fit without a state transfer.
+        Note(0),
         Lead(1),
-        Note(1),
         Until(Committed(20)),
         DropFrames(&[Command::Block]),
         Change(To::Standby(3)),
-        Until(Transferring(3)),
+        Until(Beyond(3)),
         Change(To::Standby(4)),
         Until(Members(3)),
     ],
