@@ -33,6 +33,7 @@ Plans:
   edge      edge crashes, broken client connections and malformed client input
   drills    one scripted fault sequence per run, mostly from past bugs; no other faults
   calm      no faults
+  caches    the faults of swarm while replicas share a tiny, small or large cache budget
   cluster   the faults of swarm with many shards, all workloads and operations; every fifth seed of swarm
   global    one shard with global rooms, relays and restores; every fortieth seed of swarm
   encrypted one shard with the devices of an encrypted room and a hostile member; as many seeds of swarm

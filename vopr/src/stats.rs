@@ -72,7 +72,9 @@ impl Floors {
             "network" => Self { faults: 200, ..calm },
             "drills" => Self { operations: 100, faults: 100, crashes: 1, ..Self::default() },
             "cluster" => Self { operations: 80, faults: 10, view_changes: 4, ..Self::default() },
-            "global" | "encrypted" | "matrix" | "views" => Self { operations: 30, ..Self::default() },
+            "global" | "encrypted" | "matrix" | "views" | "caches" => {
+                Self { operations: 30, ..Self::default() }
+            }
             "edge" => Self { faults: 80, crashes: 2, ..calm },
             sized if sized.contains(',') => Self { operations: 80, ..Self::default() },
             _ => calm,

@@ -84,3 +84,10 @@ fn a_survivor_that_has_finished_a_key_rotation_can_be_recovered() {
     let recipe = "world plan=swarm,regions=2,shards=2 seed=180014100005 dice=180014100005\n";
     assert_eq!(judge_simulation(&Simulation::parse(recipe).unwrap()), None);
 }
+
+#[test]
+fn runs_with_a_shared_cache_budget_pass() {
+    for seed in 0..8 {
+        assert_eq!(judge_simulation(&Simulation::named("caches", seed).unwrap()), None, "seed {seed}");
+    }
+}

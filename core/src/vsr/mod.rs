@@ -33,7 +33,7 @@ mod timers;
 mod transitions;
 pub mod view;
 
-pub use self::checkpoint::block_io::CACHED_MAX;
+pub use self::checkpoint::caches::{CACHED_MAX, CacheBudget, CacheUsage};
 
 // Paths that release 0.1.0 published.
 #[doc(hidden)]

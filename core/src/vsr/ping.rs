@@ -29,6 +29,7 @@ impl<M: Machine> Replica<M> {
             return self.poll_bootstrap_again(effects);
         }
         self.consider_growth();
+        self.maintain_caches();
         self.discard_next(effects);
         self.consider_purge();
         self.repeat_for_view(effects);

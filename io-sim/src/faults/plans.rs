@@ -143,6 +143,9 @@ impl Plan {
     /// One shard with applications on the Rust SDK.
     pub(crate) const VIEWS: Self = Self { name: "views", drills: 0, ..Self::SWARM };
 
+    /// Replicas share a cache budget.
+    pub(crate) const CACHES: Self = Self { name: "caches", drills: 0, ..Self::SWARM };
+
     /// The plans of runs with an [application](crate::application).
     pub const APPLICATIONS: [Self; 2] = [Self::ENCRYPTED, Self::MATRIX];
 
@@ -165,7 +168,7 @@ impl Plan {
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
-            .chain([Self::GLOBAL, Self::VIEWS])
+            .chain([Self::GLOBAL, Self::CACHES, Self::VIEWS])
             .chain(Self::APPLICATIONS)
             .find(|plan| plan.name == name)
     }

@@ -139,10 +139,11 @@ impl Simulation {
             None => {
                 let known = Plan::ALL.map(|plan| plan.name).join(", ");
                 return Err(format!(
-                    "unknown plan {name}; expected one of: {known}, {CLUSTER_PLAN}, {}, {}, {}",
+                    "unknown plan {name}; expected one of: {known}, {CLUSTER_PLAN}, {}, {}, {}, {}",
                     Plan::GLOBAL.name,
                     Plan::APPLICATIONS.map(|plan| plan.name).join(", "),
-                    Plan::VIEWS.name
+                    Plan::VIEWS.name,
+                    Plan::CACHES.name
                 ));
             }
         };

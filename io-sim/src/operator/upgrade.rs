@@ -276,6 +276,9 @@ impl World<'_> {
                     if self.has_agents() || self.region.is_some() {
                         replica.identify_history();
                     }
+                    if let Some(budget) = &self.cache_budget {
+                        replica.cache_within(budget.clone());
+                    }
                     return (replica, effects);
                 }
                 Err(OpenError::Release(_)) => self.upgrade_binary(place),

@@ -4,6 +4,7 @@
 //! event. There are no ticks, so idle time costs nothing.
 
 mod agents;
+pub(crate) mod caches;
 pub mod cipher;
 pub mod clock;
 pub(crate) mod cluster;
@@ -159,6 +160,7 @@ pub struct World<'a> {
     /// Present in runs with signed links.
     pub(crate) links: Option<Links>,
     pub(crate) pacing: pacing::Pacing,
+    pub(crate) cache_budget: Option<tigerchat_core::vsr::CacheBudget>,
     pub users: Users,
     pub(crate) connections: Connections,
     /// The random stream for faults and scheduling.
@@ -249,6 +251,7 @@ impl<'a> World<'a> {
             now: Instant(0),
             users: Users::sample(&drawn, seed, setup.is_some()),
             pacing: pacing::Pacing::sample(&drawn, seed),
+            cache_budget: None,
             crash_points: CrashPoints::default(),
             connections: Connections::new(drawn.own_lines.then(|| Random::new(seed, "connections", 0))),
             drawn,

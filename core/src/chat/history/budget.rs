@@ -6,6 +6,7 @@ use crate::chat::Chat;
 use crate::chat::ids::{Position, RoomId};
 use crate::machine::Unanswered;
 use crate::store::grid::block::BlockRef;
+use crate::store::history::Key;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 
@@ -39,6 +40,10 @@ impl Blocks for ReadBudget<'_> {
         self.is_exhausted = self.left == 0;
         self.left = self.left.checked_sub(1)?;
         self.blocks.get(reference)
+    }
+
+    fn offset_before(&self, reference: &BlockRef, key: Key) -> usize {
+        self.blocks.offset_before(reference, key)
     }
 
     fn expect(&mut self, reference: &BlockRef) {
@@ -90,6 +95,10 @@ impl Blocks for BlockBudget<'_> {
         }
 
         self.blocks.get(reference)
+    }
+
+    fn offset_before(&self, reference: &BlockRef, key: Key) -> usize {
+        self.blocks.offset_before(reference, key)
     }
 
     fn expect(&mut self, reference: &BlockRef) {

@@ -15,6 +15,7 @@
 
 mod arena;
 pub mod job;
+pub(crate) mod landmarks;
 pub mod memtable;
 pub mod reader;
 pub mod record;

@@ -7,13 +7,15 @@
 //! A page's messages are contiguous in each run that it crosses, so per run it reads at most one
 //! block more than they fill.
 
-use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use smallvec::SmallVec;
 
 use super::Key;
 use super::memtable::Memtable;
 use super::record::{Record, State};
 use super::run::{Entry, Records};
-use super::tree::Tree;
+use super::tree::{Segment, Tree};
 use crate::store::grid::GridShape;
 use crate::store::grid::block::{self, Block, BlockRef, Kind};
 use crate::store::grid::cache::Cache;
@@ -24,6 +26,12 @@ use crate::wire::entry::Digest;
 pub trait Blocks {
     /// The payload with this address and digest, if it is available.
     fn get(&mut self, reference: &BlockRef) -> Option<&[u8]>;
+
+    /// The offset, in the body of a records block, of a record before which all keys are less than
+    /// the given key. A source without an index of the block returns zero.
+    fn offset_before(&self, _: &BlockRef, _: Key) -> usize {
+        0
+    }
 
     /// A hint from a read that is missing a block: it will need this one too, unless it ends early.
     /// This lets the source fetch them together.
@@ -132,6 +140,7 @@ impl Page {
         blocks: &mut dyn Blocks,
         sink: &mut dyn FnMut(&Record<'_>) -> bool,
     ) -> Result<Ended, Malformed> {
+        let mut segments: SmallVec<[Segment<'_>; 32]> = SmallVec::new();
         loop {
             let Some(seq) = self.next().filter(|_| self.left > 0) else { return Ok(Ended::Done) };
             let key = Key { room: self.room, seq };
@@ -141,15 +150,38 @@ impl Page {
                 }
                 continue;
             }
-            let (&Entry { reference, .. }, counts) = view.tree.find(key).ok_or(Malformed)?;
+
+            // One search of the runs serves all blocks of the page.
+            if segments.is_empty() {
+                view.tree.segments(self.room, |segment| segments.push(segment));
+            }
+            let begun = segments.iter().filter(|segment| segment.first <= seq);
+            let segment = begun.min_by_key(|segment| Reverse(segment.first)).ok_or(Malformed)?;
+            let &Entry { reference, .. } = segment.run.find(key).ok_or(Malformed)?;
+
+            let counts = segment.first.max(self.lowest_wanted());
+            let offset = blocks.offset_before(&reference, Key { seq: counts, ..key });
             let Some(payload) = blocks.get(&reference) else {
                 self.expect(view, blocks);
                 return Ok(Ended::Needs(reference));
             };
             self.blocks += 1;
-            if !self.take(view, records(view.shape, &reference, payload)?, counts, sink)? {
+            if !self.take(
+                view,
+                records(view.shape, &reference, payload)?.skip_bytes(offset)?,
+                counts,
+                sink,
+            )? {
                 return Ok(Ended::Done);
             }
+        }
+    }
+
+    /// The lowest sequence that the rest of an incomplete page can have.
+    fn lowest_wanted(&self) -> u64 {
+        match self.direction {
+            Direction::Up => self.next,
+            Direction::Down => self.next.saturating_sub(u64::from(self.left) - 1),
         }
     }
 
@@ -187,7 +219,7 @@ impl Page {
         let mut found = false;
         match self.direction {
             Direction::Up => {
-                for record in of_room.skip_while(|record| record.seq < next) {
+                for record in of_room {
                     if record.seq != self.next || self.left == 0 || self.next > self.last {
                         break;
                     }
@@ -198,7 +230,8 @@ impl Page {
                 }
             }
             Direction::Down => {
-                let up_to: Vec<Record<'_>> = of_room.take_while(|record| record.seq <= next).collect();
+                let up_to: SmallVec<[Record<'_>; 4]> =
+                    of_room.take_while(|record| record.seq <= next).collect();
                 for record in up_to.iter().rev() {
                     if record.seq != self.next || self.left == 0 || self.next < self.first {
                         break;

@@ -64,11 +64,23 @@ pub struct Totals {
     pub filtered: u64,
 }
 
+/// The position of `room` in strictly ascending `rooms`. Room numbers are dense, so interpolation lands on or near it.
+fn find_room(rooms: &[u32], room: u32) -> Option<usize> {
+    let above_first = u64::from(room.checked_sub(*rooms.first()?)?);
+    let below_last = u64::from(rooms.last()?.checked_sub(room)?);
+    let guess = (above_first * (rooms.len() as u64 - 1) / (above_first + below_last).max(1)) as usize;
+
+    // Two rooms are at most as many positions apart as their numbers differ.
+    let start = guess.saturating_sub(rooms[guess].saturating_sub(room) as usize);
+    let end = guess.saturating_add(room.saturating_sub(rooms[guess]) as usize).min(rooms.len() - 1);
+    rooms[start..=end].binary_search(&room).ok().map(|at| start + at)
+}
+
 impl Run {
     /// The room's first sequence in this run.
     #[must_use]
     pub fn first_of(&self, room: u32) -> Option<u64> {
-        self.rooms.binary_search(&room).ok().map(|at| self.firsts[at])
+        find_room(&self.rooms, room).map(|at| self.firsts[at])
     }
 
     /// The first key of each room in this run, in ascending order.
@@ -456,6 +468,12 @@ impl<'a> Records<'a> {
     pub fn new(body: &'a [u8]) -> Self {
         Self { fields: Reader::new(body) }
     }
+
+    /// Skips `bytes` bytes, which must end at the start of a record.
+    pub(super) fn skip_bytes(mut self, bytes: usize) -> Result<Self, Malformed> {
+        self.fields.take(bytes)?;
+        Ok(self)
+    }
 }
 
 impl<'a> Iterator for Records<'a> {
@@ -494,6 +512,14 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn interpolation_finds_the_same_rooms_as_a_binary_search(rooms in prop::collection::btree_set(0u32..200, 0..100)) {
+            let rooms = Vec::from_iter(rooms);
+            for room in (0..=200).chain([u32::MAX]) {
+                prop_assert_eq!(find_room(&rooms, room), rooms.binary_search(&room).ok());
+            }
+        }
+
         /// A run built over several checkpoints, and reloaded from each, behaves like one built at
         /// once.
         #[test]

@@ -15,13 +15,13 @@
 
 use alloc::vec::Vec;
 
+use super::caches::{CacheBudget, Caches};
 use super::state_transfer::Sync;
 use super::verified_blocks::VerifiedBlocks;
 use crate::io::{DiskOp, Effects};
 use crate::machine::Machine;
 use crate::pool::SharedBuffer;
 use crate::store::grid::block::{self, BLOCK_REF, BlockRef};
-use crate::store::grid::cache::Cache;
 use crate::store::layout::Layout;
 use crate::store::sector::Zone;
 use crate::types::ReplicaId;
@@ -49,18 +49,11 @@ pub(in crate::vsr) const PARTS_MAX: usize = 2 * ASKED_MAX;
 pub(in crate::vsr) const SERVED_MAX: usize = 24;
 /// Consecutive failed requests to peers after which a block counts as lost.
 const UNANSWERED_MAX: u32 = 8;
-/// Maximum number of blocks in the cache.
-pub const CACHED_MAX: usize = 256;
-/// The cache of rows takes one in this many blocks of the grid, up to these bytes.
-const ROWS_SHARE: usize = 256;
-const ROWS_BYTES_MAX: usize = 64 << 20;
 
 /// The block cache and the block operations in flight.
 #[derive(Debug)]
 pub(in crate::vsr) struct Blocks {
-    cache: Cache,
-    /// Blocks of rows have their own, so that reading history does not delay execution.
-    pub(in crate::vsr) rows: Cache,
+    pub(in crate::vsr) caches: Caches,
     fetches: Vec<Fetch>,
     loaded: Vec<Loaded>,
     /// Being read for peers.
@@ -121,12 +114,8 @@ impl Fetch {
 
 impl Blocks {
     pub(in crate::vsr) fn new(layout: &Layout, file_size: u64) -> Self {
-        let blocks = (layout.blocks_max as usize / 16).clamp(8, CACHED_MAX);
-        let rows =
-            (layout.blocks_max as usize / ROWS_SHARE).min(ROWS_BYTES_MAX / layout.grid().block_bytes());
         Self {
-            cache: Cache::new(blocks, layout.grid().payload_max()),
-            rows: Cache::new(rows, layout.grid().payload_max()),
+            caches: Caches::new(layout, CacheBudget::default()),
             fetches: Vec::new(),
             loaded: Vec::new(),
             serving: Vec::new(),
@@ -208,10 +197,7 @@ impl<M: Machine> Replica<M> {
         effects: &mut Effects,
     ) -> Option<Vec<u8>> {
         if let Some(payload) = self.take_loaded(reference, effects) {
-            let Blocks { cache, rows, .. } = &mut self.blocks;
-            // A merge releases the blocks that it reads.
-            if block::has_rows(&payload) && purpose != Purpose::Work { rows } else { cache }
-                .put(*reference, &payload);
+            self.blocks.caches.put(*reference, &payload);
             return Some(payload);
         }
         self.take_cached(reference, purpose, effects)
@@ -226,9 +212,7 @@ impl<M: Machine> Replica<M> {
     ) -> Option<Vec<u8>> {
         let blocks = &mut self.blocks;
         let in_flight = self.machine.forest().under_way(reference);
-        let Some(found) =
-            in_flight.or_else(|| blocks.cache.get(reference)).or_else(|| blocks.rows.get(reference))
-        else {
+        let Some(found) = in_flight.or_else(|| blocks.caches.get_to_copy(reference)) else {
             self.fetch(*reference, purpose, effects);
             return None;
         };
@@ -426,6 +410,7 @@ impl<M: Machine> Replica<M> {
         block::seal(place, &grid, reference, payload, draft.bytes_mut());
         let (token, offset) = (waits(address).token(), grid.offset_of(reference.address));
         self.blocks.verified.lost(reference.address);
+        self.blocks.caches.invalidate(reference.address);
         self.blocks.reach = self.blocks.reach.max(reference.address);
         self.checkpointing.discarding.taken(&grid, reference.address);
         Self::submit(effects, DiskOp::Write { token, offset, data: draft.seal(), durable: false });
@@ -476,7 +461,7 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(in crate::vsr) fn serve_block(&mut self, reference: BlockRef, to: ReplicaId, effects: &mut Effects) {
-        let cached = self.blocks.cache.get(&reference).or_else(|| self.blocks.rows.get(&reference));
+        let cached = self.blocks.caches.get_to_copy(&reference);
         if let Some(payload) = self.machine.forest().under_way(&reference).or(cached) {
             let Some(mut draft) = self.pool.draft(payload.len()) else { return self.ignore(Ignored::NoRoom) };
             draft.extend(payload).expect("as large as asked for");
@@ -597,6 +582,6 @@ mod tests {
         let reference = BlockRef { address: 3, digest: Digest([7; 32]) };
         blocks.put(reference, vec![1, 2, 3], false);
         assert!(blocks.is_loaded(&reference));
-        assert_eq!(blocks.cache.get(&reference), None, "scrubbing reads all there is");
+        assert_eq!(blocks.caches.get_to_copy(&reference), None, "scrubbing reads all there is");
     }
 }

@@ -15,6 +15,7 @@
 //! manifest. See `docs/reference/grid-format.md`.
 
 pub(crate) mod block_io;
+pub(crate) mod caches;
 pub(crate) mod divergence;
 pub(crate) mod found;
 pub(crate) mod interval;
@@ -374,6 +375,7 @@ impl<M: Machine> Replica<M> {
             draft.resize_to_overwrite(grid.block_bytes());
             block::seal(place, &grid, &reference, payload, draft.bytes_mut());
             self.blocks.verified.lost(reference.address);
+            self.blocks.caches.invalidate(reference.address);
             let (token, offset) =
                 (Waits::BlockWritten { address }.token(), grid.offset_of(reference.address));
             Self::submit(effects, DiskOp::Write { token, offset, data: draft.seal(), durable: false });

@@ -182,7 +182,7 @@ impl<M: Machine> Replica<M> {
         } else {
             self.pass_history_id();
             let mut found =
-                Found { own, forest: Some(self.machine.forest()), rows: &mut self.blocks.rows, wants };
+                Found { own, forest: Some(self.machine.forest()), caches: &mut self.blocks.caches, wants };
             if let Err(why) = self.machine.query(query.body(), &mut found, &mut draft) {
                 if let Unanswered::Needs(reference) = why {
                     found.expect(&reference);

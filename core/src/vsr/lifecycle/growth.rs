@@ -20,6 +20,12 @@ use crate::wire::entry::{REQUEST_HEADER, RequestKind};
 #[derive(Clone, Debug, Default)]
 pub struct MemoryClaims(Arc<AtomicU64>);
 
+impl MemoryClaims {
+    pub(in crate::vsr) fn total(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+}
+
 #[derive(Debug)]
 pub(in crate::vsr) struct Growth {
     claims: MemoryClaims,

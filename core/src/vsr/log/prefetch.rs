@@ -38,7 +38,7 @@ impl<M: Machine> Replica<M> {
 
             let Prefetch { done, own, wants, .. } = &mut self.commit.prefetch;
             let done_before = *done;
-            let mut found = Found { own, forest: None, rows: &mut self.blocks.rows, wants };
+            let mut found = Found { own, forest: None, caches: &mut self.blocks.caches, wants };
             let result = self.machine.prefetch(timestamp, &mut requests, done, &mut found);
             if let Err(Unanswered::Needs(reference)) = result {
                 found.expect(&reference);

@@ -15,6 +15,7 @@ macro_rules! frame {
 
 mod blank_slots;
 mod blocks;
+mod caches;
 mod capacity;
 mod checkpoints;
 mod disk;

@@ -87,7 +87,7 @@ fn history(one: &One, nonce: u128, from: u64, limit: u32) -> Frame {
     carrying(one, &query, frame!(one, Query, nonce = nonce))
 }
 
-fn ask(stored: &mut Stored, nonce: u128, from: u64, limit: u32) {
+pub(super) fn ask(stored: &mut Stored, nonce: u128, from: u64, limit: u32) {
     stored.act(|one, effects| one.on_query(EDGE, &history(one, nonce, from, limit), effects));
 }
 

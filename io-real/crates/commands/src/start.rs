@@ -65,6 +65,7 @@ pub(crate) fn replica(args: &cli::Start) -> Result<(), Failure> {
         timeouts,
         protocol,
         memory_mib: 0,
+        cache_mib: 0,
     };
     let about = startup::add_replica(&mut reactor, &args.file, &plan)?;
     Signals::without_reload()?.handle(vec![reactor.handle()], None);

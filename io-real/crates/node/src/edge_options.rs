@@ -19,7 +19,7 @@ use tigerchat_runtime::net::webhooks;
 use crate::capacity;
 
 /// The connection limit when none is given and memory and open files allow more.
-const CONNECTIONS_DEFAULT: u32 = 100_000;
+pub(crate) const CONNECTIONS_DEFAULT: u32 = 100_000;
 
 #[derive(Clone, Debug)]
 pub struct EdgeOptions {

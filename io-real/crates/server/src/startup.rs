@@ -5,7 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use rustix::io::Errno;
 use tigerchat_core::chat::Chat;
@@ -18,6 +18,7 @@ use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::sealing::Sealer;
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::{Address, ClusterId, EdgeId, Now, ReplicaId};
+use tigerchat_core::vsr::CacheBudget;
 use tigerchat_core::vsr::lifecycle::growth::MemoryClaims;
 use tigerchat_core::vsr::replica::{ProtocolTimeouts, Replica, StartOptions, Timeouts, pool_classes};
 use tigerchat_gateway::Listeners;
@@ -116,9 +117,12 @@ pub struct ReplicaPlan<'a> {
     pub protocol: ProtocolTimeouts,
     /// The memory for all replicas of the process, within which tables grow by themselves. With zero, none does.
     pub memory_mib: u64,
+    /// The most of that memory that block caches take. The plan of the process's first replica decides.
+    pub cache_mib: u64,
 }
 
 static MEMORY_CLAIMS: LazyLock<MemoryClaims> = LazyLock::new(MemoryClaims::default);
+static CACHE_BUDGET: OnceLock<CacheBudget> = OnceLock::new();
 
 /// A replica that is ready for a loop.
 #[derive(Debug)]
@@ -190,6 +194,8 @@ fn read_replica(
         replica.hold_no_release_below(release);
     }
     replica.grow_within(plan.memory_mib << 20, MEMORY_CLAIMS.clone(), capacity::memory(config));
+    let new_budget = || CacheBudget::new(plan.cache_mib << 20, plan.memory_mib << 20, MEMORY_CLAIMS.clone());
+    replica.cache_within(CACHE_BUDGET.get_or_init(new_budget).clone());
     Ok(Opened { data: file, path: path.into(), replica, effects, line, pool })
 }
 

@@ -71,6 +71,7 @@ impl Store for Folder {
             timeouts,
             protocol,
             memory_mib: capacity::default_budget_mib(),
+            cache_mib: capacity::default_cache_mib(capacity::default_budget_mib(), 0, 0),
         }
     }
 }

@@ -34,6 +34,10 @@ const BUFFERS: u64 = 256;
 const USUAL_EDGES: u16 = 64;
 /// The most bytes that a kept reply takes in a checkpoint, with its share of the session's own fields.
 const REPLY: u64 = (COMMANDS_MAX * OUTCOME + 48) as u64;
+/// An idle TLS connection takes 13 KiB. The rest is for its share of the pools, and for its socket, which a container pays for too.
+const CONNECTION: u64 = 32 << 10;
+/// The memory of a process without replicas and clients.
+const BASE_MIB: u64 = 64;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CapacityError {
@@ -111,11 +115,19 @@ pub fn default_budget_mib() -> u64 {
     memory_limit().map_or(u32::MAX.into(), |bytes| bytes / MIB * 4 / 5)
 }
 
+/// The memory for block caches: a quarter of the replicas' budget, but none that replicas or client connections may need.
+pub fn default_cache_mib(budget_mib: u64, replicas_mib: u64, connections: u32) -> u64 {
+    unplanned_mib(memory_limit(), replicas_mib, connections).min(budget_mib / 4)
+}
+
+/// What replicas and connections leave of `limit` bytes. An unknown limit leaves nothing.
+fn unplanned_mib(limit: Option<u64>, replicas_mib: u64, connections: u32) -> u64 {
+    let planned = (replicas_mib + BASE_MIB) * MIB + u64::from(connections) * CONNECTION;
+    limit.unwrap_or(0).saturating_sub(planned) / MIB
+}
+
 /// The client connections that fit in the memory that replicas leave to an edge.
 pub(crate) fn connections(replicas_mib: u64) -> u32 {
-    /// An idle TLS connection takes 13 KiB. The rest is for its share of the pools, and for its socket, which a container pays for too.
-    const CONNECTION: u64 = 32 << 10;
-    const BASE_MIB: u64 = 64;
     memory_limit().map_or(u32::MAX, |limit| {
         let left = limit.saturating_sub((replicas_mib + BASE_MIB) * MIB).max(limit / 10);
         u32::try_from(left / CONNECTION).unwrap_or(u32::MAX)
@@ -203,6 +215,14 @@ mod tests {
             );
             drop(chat);
         }
+    }
+
+    #[test]
+    fn the_default_cache_takes_no_memory_that_is_planned_otherwise() {
+        assert_eq!(unplanned_mib(Some(2 << 30), 443, 100_000), 0);
+        assert_eq!(unplanned_mib(Some(2 << 30), 443, 32_000), 541);
+        assert_eq!(unplanned_mib(None, 443, 0), 0);
+        assert_eq!(default_cache_mib(100, 0, 0), 25);
     }
 
     #[test]

@@ -23,6 +23,7 @@ use super::edge::cores;
 use super::nodes::Node;
 use crate::capacity;
 use crate::data_file::{Size, shard_config};
+use crate::edge_options::CONNECTIONS_DEFAULT;
 
 /// The cache is the magic, the version, the SHA-256 of the rest, the cluster's id and the log.
 const FILE: &str = "directory.cache";
@@ -181,16 +182,26 @@ impl Config {
         self.values.optional("storage.memory_mib").unwrap_or_else(capacity::default_budget_mib)
     }
 
+    /// The most memory that this node's block caches may take together.
+    pub fn cache_mib(&self) -> u64 {
+        self.values.optional("storage.cache_mib").unwrap_or_else(|| {
+            let configured = self.values.optional("edge.max_connections");
+            let connections = if self.node.edge { configured.unwrap_or(CONNECTIONS_DEFAULT) } else { 0 };
+            capacity::default_cache_mib(self.memory_mib(), self.hosting_mib(), connections)
+        })
+    }
+
     /// The replicas that this node has or may get at the first start, in a cluster with a directory.
     fn hosted(&self) -> usize {
         let new = self.values.optional::<usize>("cluster.shards").filter(|_| self.node.replica.is_some());
         new.map_or(0, |shards| shards + 1).max(self.placed)
     }
 
-    /// The memory of this node's replicas at their configured sizes.
+    /// The memory of this node's replicas at their configured sizes, with the cache if its size is set.
     pub(super) fn hosting_mib(&self) -> u64 {
         let replicas = self.hosted().max(self.node.replica.is_some().into());
-        (replicas as u64 * u64::from(self.sizes().memory_mib)).min(self.memory_mib())
+        let cache = self.values.optional::<u64>("storage.cache_mib").filter(|_| replicas > 0).unwrap_or(0);
+        (replicas as u64 * u64::from(self.sizes().memory_mib) + cache).min(self.memory_mib())
     }
 
     /// The file descriptors of the replicas and their loops, in a cluster with a directory.

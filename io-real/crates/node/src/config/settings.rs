@@ -109,6 +109,7 @@ const GENERAL: &[Setting] = &[
     setting("storage.io", Own, Kind::Choice(&["auto", "direct", "buffered"]), Value("auto"), "Whether the data file bypasses the page cache. `auto` does where the file system allows it."),
     setting("storage.hold_release", Replicas, BOOLEAN, Value("false"), "Keep the shard at its current release during a rolling upgrade."),
     setting("storage.memory_mib", Replicas, Kind::Integer(1, 1 << 30), Derived("80 % of the machine's or container's memory"), "The memory that the node's replicas may need together. The directory places no more on it, and tables grow only within it."),
+    setting("storage.cache_mib", Own, Kind::Integer(0, 1 << 30), Derived("up to a quarter of `memory_mib`"), "The memory for the [block cache](../operating/sizing.md#the-block-cache) that the node's replicas share. It takes only what their tables leave of `memory_mib`."),
     setting("storage.backup_folder", Own, Kind::Path, Derived("`backups` in the data file's folder"), "Where `tigerctl backup` writes."),
     setting("audit.folder", Own, Kind::Path, Derived("`audit` in the data file's folder"), "The folder of the [audit log](../operating/audit.md). On an edge-only node the default is `data/audit`."),
     setting("audit.file_kib", Own, Kind::Integer(1, 1 << 22), Value("65536"), "The size at which the log continues in a new file."),

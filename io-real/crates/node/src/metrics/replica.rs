@@ -40,6 +40,16 @@ pub fn collect_replica(out: &mut Snapshot, replica: &Replica<Chat>, ping: Durati
     members(out, shard, replica, ping);
     events(out, shard, replica);
     capacity(out, shard, replica);
+    cache(out, shard, replica);
+}
+
+fn cache(out: &mut Snapshot, shard: Label<'_>, replica: &Replica<Chat>) {
+    let usage = replica.cache_usage();
+    let mut add = |name, help, value: u64| out.add(name, help, &[shard], value);
+    add("block_cache_bytes", "What this replica has of the node's cache budget.", usage.bytes);
+    add("block_cache_limit_bytes", "The cache budget that the node's replicas share.", usage.limit_bytes);
+    add("block_cache_hits_total", "Lookups that found a block in the cache.", usage.hits);
+    add("block_cache_misses_total", "Blocks that were fetched for queries and execution.", usage.misses);
 }
 
 fn position(out: &mut Snapshot, shard: Label<'_>, replica: &Replica<Chat>) {

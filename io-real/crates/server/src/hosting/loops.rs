@@ -295,6 +295,7 @@ mod tests {
             timeouts,
             protocol,
             memory_mib: 0,
+            cache_mib: 0,
         };
         for shard in 1..=3 {
             let dev = data_file::shard_config(ClusterId(1), ReplicaId(0), Size::Dev);

@@ -92,6 +92,7 @@ impl Store for Config {
             hold_from: self.values.parsed::<bool>("storage.hold_release").then_some(FIRST_RELEASE),
             key: None,
             memory_mib: self.memory_mib(),
+            cache_mib: self.cache_mib(),
             timeouts: self.timeouts.replica.clone(),
             protocol: self.timeouts.protocol,
         }
