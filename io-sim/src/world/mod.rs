@@ -234,16 +234,23 @@ impl<'a> World<'a> {
         Self::with_cluster(drawn, None, seed, observer)
     }
 
+    /// The configuration of the first shard. A cluster needs larger tables.
+    fn first_config(drawn: &Drawn, setup: Option<&Setup>) -> ShardConfig {
+        let mut config = shard_config(&drawn.shape);
+        if setup.is_some() {
+            config.limits.rooms = 256;
+            config.limits.tenants = 20;
+        }
+        config
+    }
+
     pub(crate) fn with_cluster(
         drawn: Drawn,
         setup: Option<Setup>,
         seed: u64,
         observer: &'a mut Observer<'a>,
     ) -> Self {
-        let mut config = shard_config(&drawn.shape);
-        if setup.is_some() {
-            (config.limits.rooms, config.limits.tenants) = (256, 20);
-        }
+        let config = Self::first_config(&drawn, setup.as_ref());
         let places =
             setup.as_ref().map_or(drawn.replicas() + usize::from(drawn.shape.edges), |it| it.probe() + 1);
         let network = Network::new(places, &drawn, Random::new(seed, "network", 0));

@@ -8,7 +8,7 @@ def test_history_is_read_from_the_disk_once(tmp_path):
     with Site(tmp_path / "cluster", names="a", settings={"storage.cache_mib": "8"}) as site:
         node = site.start()["a"]
         rest = Rest(node, node.mint("ada"))
-        rest("POST", "/rooms", {"room": "room"})
+        rest("PUT", "/rooms/room")
         # More entries than the log holds, so the first messages have left the memtables.
         for number in range(400):
             rest("POST", "/rooms/room/messages", {"body": f"message {number}"})
