@@ -1,7 +1,7 @@
 //! A minimal WebSocket client. It writes many frames per system call, and recognizes replies by their first bytes.
 
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use tigerchat_commands::cli::Encoding;
 use tigerchat_core::errors::ErrorCode;
 
 use super::encoding::{self, CONNECT, Member, Reply, TOKEN};
+use super::socket::{Edge, Socket};
 
 /// How long the edge may leave a client waiting.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -25,14 +26,14 @@ const PING: u8 = 0x89;
 pub(crate) enum ClientError {
     #[error("{edge}: cannot connect to an edge: {source}")]
     Connect { edge: SocketAddr, source: io::Error },
-    #[error(
-        "{0}: expected a WebSocket upgrade, found another response: `bench` has no TLS, so check `tls.plaintext`"
-    )]
+    #[error("{0}: expected a WebSocket upgrade, found another response: if the edge requires TLS, add --tls")]
     NoUpgrade(SocketAddr),
     #[error("the connection to the edge failed: {0}")]
     Io(#[from] io::Error),
     #[error("the edge closed the connection")]
     Closed,
+    #[error("interrupted")]
+    Interrupted,
     #[error("expected frames below 64 KiB, found a larger one")]
     FrameTooLarge,
     #[error("a message was not acknowledged, or did not reach all subscribers, in {} s", SILENCE_MAX.as_secs())]
@@ -56,7 +57,7 @@ impl ClientError {
 
 /// One connection to an edge.
 pub(crate) struct Client {
-    stream: TcpStream,
+    socket: Socket,
     encoding: Encoding,
     input: Vec<u8>,
     filled: usize,
@@ -66,20 +67,26 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn connect(edge: SocketAddr, token: &str, encoding: Encoding) -> Result<Self, ClientError> {
-        let fail = |source| ClientError::Connect { edge, source };
-        let mut stream = TcpStream::connect(edge).map_err(fail)?;
-        stream.set_nodelay(true).map_err(fail)?;
-        stream.set_read_timeout(Some(SILENCE_MAX)).map_err(fail)?;
+    pub(crate) fn connect(edge: &Edge, token: &str, encoding: Encoding) -> Result<Self, ClientError> {
+        let mut client = Self::open(edge, encoding)?;
+        client.ask(CONNECT, TOKEN, &[token])?;
+        Ok(client)
+    }
+
+    /// Opens a WebSocket, without logging in.
+    pub(crate) fn open(edge: &Edge, encoding: Encoding) -> Result<Self, ClientError> {
+        let fail = |source| ClientError::Connect { edge: edge.address, source };
+        let mut socket = Socket::connect(edge, SILENCE_MAX).map_err(fail)?;
+        let host = edge.host();
         let request = format!(
-            "GET /v1/ws HTTP/1.1\r\nHost: {edge}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+            "GET /v1/ws HTTP/1.1\r\nHost: {host}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
              Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\
              Sec-WebSocket-Protocol: {}\r\n\r\n",
             encoding::subprotocol(encoding)
         );
-        stream.write_all(request.as_bytes()).map_err(fail)?;
+        socket.write(&mut request.into_bytes()).map_err(fail)?;
         let (input, output, payload) = (vec![0; INPUT_MAX], Vec::new(), Vec::new());
-        let mut client = Self { stream, encoding, input, filled: 0, output, payload };
+        let mut client = Self { socket, encoding, input, filled: 0, output, payload };
         loop {
             client.read()?;
             let Some(end) = client.input[..client.filled].windows(4).position(|four| four == b"\r\n\r\n")
@@ -87,21 +94,19 @@ impl Client {
                 continue;
             };
             if !client.input.starts_with(b"HTTP/1.1 101") {
-                return Err(ClientError::NoUpgrade(edge));
+                return Err(ClientError::NoUpgrade(edge.address));
             }
             client.input.copy_within(end + 4..client.filled, 0);
             client.filled -= end + 4;
-            break;
+            return Ok(client);
         }
-        client.ask(CONNECT, TOKEN, &[token])?;
-        Ok(client)
     }
 
     /// Makes the connection non-blocking, for an event loop.
     pub(crate) fn register(&self, registry: &Registry, token: Token) -> Result<(), ClientError> {
-        self.stream.set_nonblocking(true)?;
+        self.socket.stream.set_nonblocking(true)?;
         let interest = Interest::READABLE | Interest::WRITABLE;
-        Ok(registry.register(&mut SourceFd(&self.stream.as_raw_fd()), token, interest)?)
+        Ok(registry.register(&mut SourceFd(&self.socket.stream.as_raw_fd()), token, interest)?)
     }
 
     /// Sends a command for each of the values of its one parameter, and waits for all results.
@@ -140,16 +145,17 @@ impl Client {
         frame(&mut self.output, self.encoding, &self.payload)
     }
 
+    /// Queues a command that is encoded already.
+    pub(crate) fn send(&mut self, command: &str) -> Result<(), ClientError> {
+        frame(&mut self.output, self.encoding, command.as_bytes())
+    }
+
     pub(crate) fn flush(&mut self) -> Result<(), ClientError> {
-        while !self.output.is_empty() {
-            let written = self.stream.write(&self.output)?;
-            self.output.drain(..written);
-        }
-        Ok(())
+        Ok(self.socket.write(&mut self.output)?)
     }
 
     fn read(&mut self) -> Result<(), ClientError> {
-        match self.stream.read(&mut self.input[self.filled..])? {
+        match self.socket.read(&mut self.input[self.filled..])? {
             0 => Err(ClientError::Closed),
             len => {
                 self.filled += len;
@@ -161,7 +167,7 @@ impl Client {
     /// Requests a page of history in JSON, and returns the raw reply.
     fn history(&mut self, room: &str, position: &str) -> Result<String, ClientError> {
         let command = format!(r#"{{"id":5,"history":{{"room":"{room}",{position}}}}}"#);
-        frame(&mut self.output, self.encoding, command.as_bytes())?;
+        self.send(&command)?;
         self.flush()?;
         loop {
             let mut found = None;
@@ -193,13 +199,14 @@ impl Client {
         head.ok_or(ClientError::Reply { expected: "the room's head", reply })
     }
 
-    /// Reads once, and passes each complete message to `take`. Returns whether the read filled the buffer.
+    /// Reads once, and passes each complete message to `take`. Returns whether more input may be waiting.
     pub(crate) fn frames(
         &mut self,
         take: &mut dyn FnMut(&[u8]) -> Result<(), ClientError>,
     ) -> Result<bool, ClientError> {
         self.read()?;
-        let is_full = self.filled == self.input.len();
+        // TLS returns a record at a time, so a short read does not show that the socket is empty.
+        let may_have_more = self.filled == self.input.len() || self.socket.has_tls();
         let mut start = 0;
         loop {
             let rest = &self.input[start..self.filled];
@@ -219,7 +226,14 @@ impl Client {
         }
         self.input.copy_within(start..self.filled, 0);
         self.filled -= start;
-        Ok(is_full)
+        Ok(may_have_more)
+    }
+}
+
+pub(crate) fn unless_blocked<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match result {
+        Err(ClientError::Io(error)) if error.kind() == ErrorKind::WouldBlock => Ok(None),
+        result => result.map(Some),
     }
 }
 

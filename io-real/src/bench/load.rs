@@ -5,8 +5,6 @@
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
@@ -15,11 +13,12 @@ use tigerchat_commands::cli::Bench;
 use tigerchat_runtime::clock::system_time;
 use tigerchat_runtime::crypto::entropy;
 use tigerchat_runtime::error::Failure;
-use tigerchat_runtime::thread;
 use tigerchat_server::checkpoint_flag::FlagReader;
 
-use super::client::{Client, ClientError, SILENCE_MAX};
+use super::client::{Client, ClientError, SILENCE_MAX, unless_blocked};
 use super::encoding::{self, BODY, KEY, PUBLISH, ROOM, Reply, SUBSCRIBE};
+use super::schedule::{Schedule, WAKER};
+use super::socket::Edge;
 use super::{MESSAGES_MAX, Spread, server_cpu_seconds};
 
 /// The window of an open loop, which is an edge's limit per connection. Waiting for it counts as latency.
@@ -28,7 +27,6 @@ pub(crate) const OPEN_WINDOW: u32 = 1024;
 const WARM_UP: Duration = Duration::from_millis(300);
 /// The hexadecimal digits of a key: the time, then the run's mark, then the message's number.
 const NUMBER_DIGITS: usize = 12;
-const WAKER: Token = Token(usize::MAX);
 
 /// The results of one run.
 #[derive(Debug)]
@@ -121,7 +119,7 @@ struct Load<'a> {
 
 pub(crate) fn run(
     args: &Bench,
-    edges: &[SocketAddr],
+    edges: &[Edge],
     token: &str,
     rooms: &[String],
     window: u32,
@@ -130,7 +128,7 @@ pub(crate) fn run(
     let mut clients = Vec::new();
     for at in 0..publishers + args.subscribers as usize {
         // A room's clients are on different edges.
-        let edge = edges[(at % rooms.len() + at / rooms.len()) % edges.len()];
+        let edge = &edges[(at % rooms.len() + at / rooms.len()) % edges.len()];
         let mut client = Client::connect(edge, token, args.encoding)?;
         if let Some(subscriber) = at.checked_sub(publishers) {
             client.ask(SUBSCRIBE, ROOM, &[&rooms[subscriber % rooms.len()]])?;
@@ -181,38 +179,10 @@ pub(crate) fn run(
     Ok(Run { server_cpu_us, ..load.ledger.run })
 }
 
-fn due(began: Instant, rate: u32, number: u64) -> Instant {
-    began + Duration::from_nanos(number * 1_000_000_000 / u64::from(rate))
-}
-
 impl Load<'_> {
-    /// A second thread wakes the loop when a message is due, because `poll` times only whole milliseconds.
     fn run_paced(&mut self, rate: u32) -> Result<(), ClientError> {
-        let (waker, is_over) = (Waker::new(self.poll.registry(), WAKER)?, AtomicBool::new(false));
-        let (began, most) = (self.began, self.most);
-        let pace = || {
-            let mut woken = None;
-            for due in (0..most).map(|number| due(began, rate, number)) {
-                if is_over.load(Ordering::Relaxed) {
-                    return;
-                }
-                // Messages that are already due share one wake-up.
-                if woken < Some(due) {
-                    std::thread::sleep(due.saturating_duration_since(Instant::now()));
-                    woken = Some(Instant::now());
-                    waker.wake().expect("the poll outlives this thread");
-                }
-            }
-        };
-        let run = || {
-            let outcome = self.run(None);
-            is_over.store(true, Ordering::Relaxed);
-            outcome
-        };
-
-        let (paced, outcome) = thread::both(pace, run);
-        paced.expect("pacing does not panic");
-        outcome
+        let waker = Waker::new(self.poll.registry(), WAKER)?;
+        Schedule { began: self.began, rate }.pace(self.most, &waker, &mut || self.run(None))
     }
 
     fn run(&mut self, until: Option<Instant>) -> Result<(), ClientError> {
@@ -249,7 +219,7 @@ impl Load<'_> {
         let (now, subscribers) = (Instant::now(), self.args.subscribers as usize);
         let millis = system_time().as_millis();
         for number in self.ledger.published()..self.most {
-            let sent = self.args.rate.map_or(now, |rate| due(self.began, rate, number));
+            let sent = self.args.rate.map_or(now, |rate| Schedule { began: self.began, rate }.due(number));
             let Some(publisher) = (sent <= now).then(|| self.ledger.free.pop_front()).flatten() else {
                 break;
             };
@@ -294,13 +264,6 @@ impl Load<'_> {
                 return Ok(());
             }
         }
-    }
-}
-
-fn unless_blocked<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match result {
-        Err(ClientError::Io(error)) if error.kind() == ErrorKind::WouldBlock => Ok(None),
-        result => result.map(Some),
     }
 }
 

@@ -1,4 +1,5 @@
-//! `tigerchat bench`: publishes and subscribes over WebSockets ([`load`]), or reads history ([`pages`]).
+//! `tigerchat bench`: publishes and subscribes over WebSockets ([`load`]), reads history ([`pages`]), or acts as an
+//! application ([`workloads`]).
 //!
 //! The client is minimal, so that the server is what is measured. Latency runs from writing a publish to reading its
 //! acknowledgement. The same run measures the disk: the second fastest of three concurrent 4 KiB flushes, which is what
@@ -9,6 +10,9 @@ mod encoding;
 mod flush;
 mod load;
 mod pages;
+mod schedule;
+mod socket;
+mod workloads;
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -32,6 +36,7 @@ use tigerchat_runtime::work::{process_cpu_time, thread_cpu_time};
 use client::{Client, ClientError};
 use encoding::{ROOM, ROOM_OPEN};
 use load::Run;
+use socket::Edge;
 use tigerchat_core::order;
 
 #[derive(Debug, thiserror::Error)]
@@ -73,9 +78,12 @@ pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
     if args.shards.is_some_and(|shards| shards > args.rooms) {
         return Err(BenchError::TooFewRooms.into());
     }
+    if let Some(workload) = args.workload {
+        return workloads::run(args, workload);
+    }
     if args.pages > 0 {
-        let (edges, token, _) = target(args, Path::new(""))?;
-        return pages::run(args, edges[0], &token);
+        let Target { edges, token, .. } = target(args, Path::new(""))?;
+        return pages::run(args, &edges[0], &token);
     }
     // With `--dev`, both ends of a connection are in this process.
     client_capacity(
@@ -83,8 +91,8 @@ pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
     )?;
     let folder = temporary_folder()?;
     let flush = flush::measure(folder.path())?;
-    let (edges, token, dev) = target(args, folder.path())?;
-    let edge = edges[0];
+    let Target { edges, token, dev } = target(args, folder.path())?;
+    let edge = &edges[0];
     if !args.json {
         println!(
             "flush (second fastest of three concurrent 4 KiB flushes): p50 {} us, p99 {} us",
@@ -98,13 +106,13 @@ pub(crate) fn run(args: &Bench) -> Result<(), Failure> {
     }
     let windows = if args.rate.is_some() { &[load::OPEN_WINDOW][..] } else { &args.windows };
     for window in windows {
-        let before = Counted::now(edge, dev.as_ref());
+        let before = Counted::now(edge.address, dev.as_ref());
         let mut runs = (0..args.runs.max(1))
             .map(|_| load::run(args, &edges, &token, &open_rooms(args, edge, &token)?, *window))
             .collect::<Result<Vec<_>, _>>()?;
         order::sort_by(&mut runs, |a, b| a.rate().total_cmp(&b.rate()));
         show(&runs, flush, args);
-        show_stages(&before, &Counted::now(edge, dev.as_ref()), args.json);
+        show_stages(&before, &Counted::now(edge.address, dev.as_ref()), args.json);
     }
     if let Some(dev) = dev {
         dev.stop();
@@ -119,13 +127,24 @@ impl Run {
     }
 }
 
+struct Target {
+    edges: Vec<Edge>,
+    token: String,
+    dev: Option<Dev>,
+}
+
 /// The edges to measure: those named, or one of our own.
-fn target(args: &Bench, folder: &Path) -> Result<(Vec<SocketAddr>, String, Option<Dev>), Failure> {
+fn target(args: &Bench, folder: &Path) -> Result<Target, Failure> {
     if !args.dev {
-        let edges = args.edge.iter().map(resolve).collect::<Result<_, _>>()?;
+        let tls = args.tls.then(|| socket::tls_config(args.ca_file.as_deref())).transpose()?;
+        let mut edges = Vec::new();
+        for endpoint in &args.edge {
+            edges.push(Edge { endpoint: endpoint.clone(), address: resolve(endpoint)?, tls: tls.clone() });
+        }
+
         let path = args.token_file.as_ref().ok_or(BenchError::NoToken)?;
         let token = std::fs::read_to_string(path).map_err(cannot("read", path))?;
-        return Ok((edges, token.trim().into(), None));
+        return Ok(Target { edges, token: token.trim().into(), dev: None });
     }
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let dev = Dev::start(
@@ -144,7 +163,10 @@ fn target(args: &Bench, folder: &Path) -> Result<(Vec<SocketAddr>, String, Optio
         }
         std::thread::sleep(BALANCING_POLL);
     }
-    Ok((vec![dev.ws], "demo:bench".into(), Some(dev)))
+
+    let edge = Edge { endpoint: Endpoint::Socket(dev.ws), address: dev.ws, tls: None };
+    let token = if args.workload.is_some() { "demo-server:bench" } else { "demo:bench" };
+    Ok(Target { edges: vec![edge], token: token.into(), dev: Some(dev) })
 }
 
 fn resolve(edge: &Endpoint) -> Result<SocketAddr, BenchError> {
@@ -211,7 +233,7 @@ fn distribution(latencies: &Histogram<u64>) -> Value {
 }
 
 /// Opens the rooms to publish in: a new room for each run, or with `--rooms` the same ones every time.
-fn open_rooms(args: &Bench, edge: SocketAddr, token: &str) -> Result<Vec<String>, ClientError> {
+fn open_rooms(args: &Bench, edge: &Edge, token: &str) -> Result<Vec<String>, ClientError> {
     let rooms: Vec<String> = match args.rooms {
         1 => vec![format!("bench-{:08x}", u32::from_le_bytes(entropy()))],
         many => spread_rooms(many, args.shards.unwrap_or(1)),

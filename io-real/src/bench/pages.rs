@@ -1,6 +1,5 @@
 //! The history benchmark: reads pages one at a time, at random positions of random rooms, so that caches rarely help.
 
-use std::net::SocketAddr;
 use std::time::Instant;
 
 use hdrhistogram::Histogram;
@@ -11,11 +10,12 @@ use tigerchat_runtime::error::Failure;
 
 use super::Spread;
 use super::client::Client;
+use super::socket::Edge;
 
 /// Messages per page.
 const LIMIT: u32 = 50;
 
-pub(crate) fn run(args: &Bench, edge: SocketAddr, token: &str) -> Result<(), Failure> {
+pub(crate) fn run(args: &Bench, edge: &Edge, token: &str) -> Result<(), Failure> {
     let mut client = Client::connect(edge, token, Encoding::Json)?;
     let mut spread = Spread(u64::from_le_bytes(entropy()));
     let mut latencies = Histogram::<u64>::new(3).expect("three digits");

@@ -5,6 +5,7 @@
 mod support;
 
 mod backup;
+mod bench;
 mod chat;
 #[cfg(target_os = "linux")]
 mod descriptors;

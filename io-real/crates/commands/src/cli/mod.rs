@@ -33,7 +33,7 @@ pub(crate) use self::admin::{
     Shard, TransferLeader,
 };
 pub(crate) use self::backup::{Backup, Restore};
-pub use self::bench::{Bench, Encoding};
+pub use self::bench::{Bench, Encoding, Workload};
 pub(crate) use self::chat::Chat;
 pub(crate) use self::node::{Init, Log, Probe, Renew, Serve};
 pub(crate) use self::token::{Signed, Token};
