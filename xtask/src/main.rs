@@ -34,7 +34,7 @@ cargo xtask COMMAND
 
   bugs       Check that the simulator finds each planted bug in vopr/bugs
   ci         Run .ci/run, the checks for every change; `ci fast` runs the quick subset
-  compare    Measure TigerChat, NATS and Redis under the same loads (see `compare --help`)
+  compare    Measure TigerChat, NATS, Redis and PostgreSQL under the same loads (see `compare --help`)
   dist       Build the release archive in target/dist, for --target TRIPLE; --binary, --relay, --matrix and --search FILE pack static binaries that are built already
   errors     Generate docs/reference/errors.md from the error registry; --check only compares
   faults     Kill, pause, partition and corrupt real processes on loopback (see `faults --help`)

@@ -1,11 +1,13 @@
-//! `cargo xtask compare`: TigerChat, NATS and Redis under the same loads. `docs/internals/testing/benchmarks.md` has
-//! the method.
+//! `cargo xtask compare`: TigerChat, NATS, Redis and PostgreSQL under the same loads.
+//! `docs/internals/testing/benchmarks.md` has the method.
 
+mod application;
 pub(crate) mod counts;
 mod driver;
 mod nats;
 mod pairs;
 mod plot;
+mod postgres;
 mod redis;
 mod report;
 mod rows;
@@ -24,6 +26,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::repository::{Outcome, cargo};
+use application::Workload;
 use rows::{Load, Measured, ROWS, Row, System};
 use tools::Program;
 use workloads::Cluster;
@@ -43,8 +46,12 @@ Runs TigerChat, NATS and Redis with three replicas each under the same loads, an
   --plot FILE       Write the medians as an SVG image
   --against FILE    Instead, pair TigerChat with this other build of it
   --shards A,B      Instead, measure only TigerChat with these numbers of shards, up to 16: throughput,
-                    idle CPU, and failover after a node is killed";
+                    idle CPU, and failover after a node is killed
+  --workload NAME   Instead, run this workload of `tigerchat bench`: peak, which is compared with PostgreSQL, or app
+  --rooms A,B       Its numbers of private rooms [default: as many as fit the cache, and ten times as many]
+  --filler MIB      As for `tigerchat bench`";
 
+#[derive(Default)]
 struct Options {
     binary: Option<PathBuf>,
     against: Option<PathBuf>,
@@ -55,13 +62,15 @@ struct Options {
     json: Option<PathBuf>,
     plot: Option<PathBuf>,
     shards: Vec<u32>,
+    workload: Option<Workload>,
+    rooms: Vec<u32>,
+    filler: Option<u32>,
 }
 
 impl Options {
     fn parse(arguments: &[String]) -> Outcome<Self> {
-        let (binary, against, settings, json, plot, shards) = Default::default();
-        let (time, rows) = (Duration::from_secs(3), ROWS.iter().collect());
-        let mut options = Self { binary, against, rounds: 3, time, rows, settings, json, plot, shards };
+        let mut options =
+            Self { rounds: 3, time: Duration::from_secs(3), rows: ROWS.iter().collect(), ..Self::default() };
         for pair in arguments.chunks(2) {
             let flag = pair[0].as_str();
             let value = pair.get(1).ok_or_else(|| format!("{flag} needs a value\n\n{HELP}"));
@@ -96,6 +105,12 @@ impl Options {
                     options.shards =
                         value?.split(',').map(|text| number(text, 1..=16)).collect::<Result<_, _>>()?;
                 }
+                "--workload" => options.workload = Some(Workload::parse(value?)?),
+                "--rooms" => {
+                    let rooms = value?.split(',').map(|text| number(text, 100..=1_000_000));
+                    options.rooms = rooms.collect::<Result<_, _>>()?;
+                }
+                "--filler" => options.filler = Some(number(value?, 0..=10_000)?),
                 _ => return Err(format!("unknown option {flag}\n\n{HELP}").into()),
             }
         }
@@ -105,7 +120,21 @@ impl Options {
         if options.against.is_some() && (options.plot.is_some() || !options.shards.is_empty()) {
             return Err("--against takes neither --shards nor --plot".into());
         }
+        options.check_workload()?;
         Ok(options)
+    }
+
+    fn check_workload(&self) -> Outcome<()> {
+        let has_other_mode = self.against.is_some() || !self.shards.is_empty();
+        let problem = match self.workload {
+            None if !self.rooms.is_empty() || self.filler.is_some() => "--rooms and --filler need --workload",
+            Some(_) if has_other_mode || self.plot.is_some() || self.rows.len() < ROWS.len() => {
+                "--workload takes none of --against, --shards, --rows and --plot"
+            }
+            Some(_) if self.time.subsec_nanos() > 0 => "--workload needs whole --seconds",
+            _ => return Ok(()),
+        };
+        Err(problem.into())
     }
 }
 
@@ -115,7 +144,8 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         return Ok(true);
     }
     let options = Options::parse(arguments)?;
-    if cfg!(debug_assertions) {
+    // A workload's load comes from other programs.
+    if cfg!(debug_assertions) && options.workload.is_none() {
         return Err(run_optimized(arguments));
     }
     let ours = tools::tigerchat(options.binary.as_deref())?;
@@ -126,7 +156,11 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         format!("three replicas and the clients on {cores} cores, medians of {rounds} x {seconds} s");
     let mut json =
         json!({"tigerchat": ours.version, "settings": options.settings, "cores": cores, "seconds": seconds});
-    if let Some(other) = &options.against {
+    if let Some(workload) = options.workload {
+        let report = application::run(&ours, workload, &options)?;
+        println!("TigerChat {}: {method}.\n{}", ours.version, report.tables()?);
+        json["workload"] = report.json();
+    } else if let Some(other) = &options.against {
         let (table, pairs) = pairs::run([&ours, &tools::tigerchat(Some(other))?], &options)?;
         println!("TigerChat {}: {method}.\n\n{table}", ours.version);
         json["pairs"] = pairs;
@@ -223,17 +257,15 @@ fn measure(
         })
     };
     let figures: Outcome<_> = last.take().filter(|it| it.0 == row.load).map_or_else(run, |it| Ok(it.1));
-    let figures = figures.map_err(|error| explain(&what, &*error, cluster))?;
+    let figures = figures.map_err(|error| explain(&what, &*error, cluster.servers()))?;
     let figure = last.insert((row.load, figures)).1[row.figure];
     eprintln!("{what}: {}", report::figure(figure));
     Ok(figure)
 }
 
 /// Adds the servers' logs to an error, unless it is a consequence of Ctrl-C, which the servers receive too.
-fn explain(what: &str, error: &dyn Error, cluster: &dyn Cluster) -> Box<dyn Error> {
-    servers::check_interrupt()
-        .err()
-        .unwrap_or_else(|| format!("{what}: {error}{}", cluster.servers().logs()).into())
+fn explain(what: &str, error: &dyn Error, servers: &servers::Servers) -> Box<dyn Error> {
+    servers::check_interrupt().err().unwrap_or_else(|| format!("{what}: {error}{}", servers.logs()).into())
 }
 
 #[cfg(test)]
@@ -260,6 +292,9 @@ mod tests {
             ("--shards 4 --plot a.svg", "--shards takes neither --rows nor --plot"),
             ("--against old --shards 4", "--against takes neither --shards nor --plot"),
             ("--seconds NaN", "--seconds: expected 0.1 to 60, found NaN"),
+            ("--workload hall", "--workload: expected peak or app, found hall"),
+            ("--workload peak --seconds 0.5", "--workload needs whole --seconds"),
+            ("--rooms 100", "--rooms and --filler need --workload"),
             ("--json", "--json needs a value"),
             ("--fast", "unknown option --fast"),
         ] {

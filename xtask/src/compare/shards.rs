@@ -42,7 +42,7 @@ pub(super) fn run(program: &Path, options: &Options) -> Outcome<(String, Value)>
             let mut cluster = TigerChat::start(program, Some(*count), &settings)?;
             cluster.servers.let_disk_settle()?;
             let it = measure(&mut cluster, *count, options.time)
-                .map_err(|error| explain(&format!("{count} shards"), &*error, &cluster))?;
+                .map_err(|error| explain(&format!("{count} shards"), &*error, &cluster.servers))?;
             let [acks, cpu, failover] = [it.acks_per_second, it.idle_cpu_percent, it.failover_ms].map(figure);
             eprintln!(
                 "round {}, {count} shards: {acks} acks/s, {cpu} % idle, failover in {failover} ms",

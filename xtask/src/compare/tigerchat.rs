@@ -14,7 +14,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use super::driver::{BODY, Codec, Decoded, Driver, Reply, Room, SILENCE_MAX, refusal};
-use super::servers::{NODES, Servers};
+use super::servers::{NODES, Servers, random_secret, write_secret};
 use super::workloads::{Cluster, USERS_MAX};
 use crate::repository::{Outcome, output_of};
 
@@ -39,9 +39,8 @@ pub(super) struct TigerChat {
 impl TigerChat {
     /// Without `shards`, the cluster has one shard and no directory. `settings` are arguments for `serve --set`.
     pub(super) fn start(program: &Path, shards: Option<u32>, settings: &[String]) -> Outcome<Self> {
-        let mut secret = [0; 16];
-        std::fs::File::open("/dev/urandom")?.read_exact(&mut secret)?;
-        let (mut servers, secret) = (Servers::new()?, u128::from_le_bytes(secret));
+        let secret = random_secret()?;
+        let mut servers = Servers::new()?;
         let folder = servers.folder().join("cluster");
         let mut init = Command::new(program);
         init.arg("init").arg(&folder).args(shards.map(|shards| format!("--shards={shards}")));
@@ -65,6 +64,21 @@ impl TigerChat {
             servers.wait_for(|| get(admin, "/readyz"))?;
         }
         Ok(Self { servers, secret, openings: AtomicU32::new(0) })
+    }
+
+    /// `tigerchat bench` for all edges of this cluster, with a server token.
+    pub(super) fn bench_command(&self, program: &Path) -> Outcome<Command> {
+        let config = self.servers.folder().join("cluster/operator/tigerchat.toml");
+        let token_file = self.servers.folder().join("token");
+        let mut mint = Command::new(program);
+        mint.args(["token", "bench", "--server", "--lifetime=12h", "--config"]).arg(config);
+        write_secret(&token_file, &output_of(&mut mint)?)?;
+
+        let mut bench = Command::new(program);
+        bench.args(["bench", "--token-file"]).arg(token_file);
+        bench.args((0..NODES).map(|node| format!("--edge={}", self.edge(node))));
+        bench.args(self.admins().map(|admin| format!("--admin={admin}")));
+        Ok(bench)
     }
 
     /// The nodes' sums of `tigerchat_work_total`, by kind.

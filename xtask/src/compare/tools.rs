@@ -1,5 +1,5 @@
-//! The programs to compare. Redis and NATS come from `PATH` if they are new enough, and otherwise are installed under
-//! `target/tools`: Redis from conda-forge, and NATS from Debian testing.
+//! The programs to compare. The other systems come from `PATH` if they are new enough, and otherwise are installed under
+//! `target/tools`: Redis and PostgreSQL from conda-forge, and NATS from Debian testing.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,11 +26,12 @@ pub(super) fn tigerchat(binary: Option<&Path>) -> Outcome<Program> {
 }
 
 pub(super) fn redis() -> Outcome<Program> {
-    find("redis-server", "bin", [8, 0], |folder| {
-        let mut create = Command::new("micromamba");
-        create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
-        output_of(create.arg("--prefix").arg(folder).arg("redis-server=8")).map(drop)
-    })
+    find("redis-server", "bin", [8, 0], |folder| install_from_conda_forge("redis-server=8", folder))
+}
+
+/// The server. Its tools, such as `pgbench`, are next to it.
+pub(super) fn postgres() -> Outcome<Program> {
+    find("postgres", "bin", [18, 0], |folder| install_from_conda_forge("postgresql=18", folder))
 }
 
 /// Versions before 2.15 are much slower when they flush every write.
@@ -55,6 +56,12 @@ fn find(name: &str, bin: &str, oldest: [u32; 2], install: fn(&Path) -> Outcome<(
             format!("cannot install {name} {major}.{minor} or newer; put one on PATH. {error}").into()
         })
     })
+}
+
+fn install_from_conda_forge(package: &str, folder: &Path) -> Outcome<()> {
+    let mut create = Command::new("micromamba");
+    create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
+    output_of(create.arg("--prefix").arg(folder).arg(package)).map(drop)
 }
 
 /// Downloads from the machine's Debian archive with private package lists, so the machine's own stay as they are.
@@ -92,7 +99,7 @@ fn unpack_from_testing(package: &str, folder: &Path) -> Outcome<()> {
 }
 
 fn version_in(printed: &str) -> Option<&str> {
-    printed.split(|c: char| !c.is_ascii_digit() && c != '.').find(|word| word.split('.').count() == 3)
+    printed.split(|c: char| !c.is_ascii_digit() && c != '.').find(|word| word.trim_matches('.').contains('.'))
 }
 
 fn is_at_least(version: &str, oldest: [u32; 2]) -> bool {
@@ -107,6 +114,7 @@ mod tests {
     fn versions_are_found_and_compared_as_numbers() {
         assert_eq!(version_in("Redis server v=8.8.0 sha=00000000:1 malloc=jemalloc-5.3.0"), Some("8.8.0"));
         assert_eq!(version_in("nats-server: v2.15.1\n"), Some("2.15.1"));
+        assert_eq!(version_in("postgres (PostgreSQL) 18.6\n"), Some("18.6"));
         assert_eq!(version_in("usage: nats-server"), None);
         let verdicts = ["2.9.10", "2.15.0", "3.0.0"].map(|version| is_at_least(version, [2, 15]));
         assert_eq!(verdicts, [false, true, true]);
