@@ -81,7 +81,7 @@ impl<'a> Driver<'a> {
         let waker = Rc::clone(&self.waker);
         match progress.schedule {
             Some(schedule) => {
-                schedule.pace(progress.operations, &waker, &mut || self.drive(&mut progress))?
+                schedule.pace(progress.operations, &waker, &mut || self.drive(&mut progress))?;
             }
             None => self.drive(&mut progress)?,
         }
