@@ -26,8 +26,6 @@ const FILE: FileId = FileId(0);
 const REPLICAS: u16 = 3;
 /// The edge's place among the hosts.
 const EDGE: usize = REPLICAS as usize;
-/// The one connection whose output is kept.
-pub(crate) const CLIENT: ConnectionId = ConnectionId(0);
 /// The time that a frame or a disk operation takes.
 const STEP: Duration = Duration::from_micros(100);
 const STEPS_MAX: u32 = 100_000;
@@ -126,7 +124,9 @@ fn counted(turn: &mut dyn FnMut()) {
 pub(crate) struct Cluster {
     hosts: Vec<Host>,
     outbox: Outbox,
-    /// What [`CLIENT`] has received.
+    /// The connections whose output is kept.
+    pub(crate) recorded: Vec<ConnectionId>,
+    /// What the recorded connections have received.
     pub(crate) received: Vec<u8>,
     pub(crate) is_counting: bool,
 }
@@ -135,7 +135,13 @@ impl Cluster {
     pub(crate) fn new() -> Self {
         let now = Now { mono: Instant(1_000_000_000), wall: UnixNanos(1_700_000_000_000_000_000) };
         let outbox = Outbox { now, frames: Vec::new(), disk_ops: Vec::new(), output: Vec::new() };
-        let mut cluster = Self { hosts: Vec::new(), outbox, received: Vec::new(), is_counting: false };
+        let mut cluster = Self {
+            hosts: Vec::new(),
+            outbox,
+            recorded: Vec::new(),
+            received: Vec::new(),
+            is_counting: false,
+        };
         let mut opened = Vec::new();
         for replica in (0..REPLICAS).map(ReplicaId) {
             cluster.add_replica(replica);
@@ -237,7 +243,7 @@ impl Cluster {
             self.hosts[to].inbox.push(event);
         }
         for (connection, bytes) in self.outbox.output.drain(..) {
-            if connection == CLIENT {
+            if self.recorded.contains(&connection) {
                 self.received.extend_from_slice(&bytes);
             }
             self.hosts[EDGE]

@@ -2,15 +2,18 @@
 //!
 //! It prints the processor features that libraries choose their code by, and then each workload's name as it ends.
 
+mod application;
 mod cluster;
 
 use std::hint::black_box;
 use std::ops::Range;
 
-use cluster::{CLIENT, Cluster};
+use cluster::Cluster;
 use tigerchat_core::io::{EdgeEvent, Transport};
 use tigerchat_core::types::ConnectionId;
 
+/// The connection that uses the open rooms.
+const CLIENT: ConnectionId = ConnectionId(0);
 const ROOMS: u64 = 8;
 /// The batches to publish, as their size and number. They span two intervals, so a checkpoint completes.
 const PUBLISHES: [(u64, u64); 3] = [(512, 4), (64, 32), (1, 256)];
@@ -19,17 +22,22 @@ const FAN_OUTS: [(u64, u64); 2] = [(1, 32), (16, 8)];
 const PAGES: u64 = 128;
 const PAGE: u64 = 50;
 
+struct Request {
+    connection: ConnectionId,
+    command: String,
+}
+
 struct Workloads {
     cluster: Cluster,
     published: u64,
 }
 
 impl Workloads {
-    fn connect(&mut self, connections: Range<u64>) {
+    fn connect(&mut self, connections: Range<u64>, user: &str) {
         let opened =
             |connection| EdgeEvent::Opened { connection, transport: Transport::WebSocket, token: None };
         self.cluster.send(connections.clone().map(ConnectionId).map(opened));
-        self.send_from_each(connections, r#"{"id":1,"connect":{"token":"demo:ada"}}"#);
+        self.send_from_each(connections, &format!(r#"{{"id":1,"connect":{{"token":"demo:{user}"}}}}"#));
     }
 
     fn send_from_each(&mut self, connections: Range<u64>, command: &str) {
@@ -38,11 +46,22 @@ impl Workloads {
         self.cluster.run_until(|_| true);
     }
 
-    /// Sends the commands in one turn, and runs until the replies contain `marker` this many `times`.
+    /// An [exchange](Self::exchange) in which [`CLIENT`] sends all commands.
     fn ask(&mut self, commands: &[String], marker: &str, times: u64) {
+        let requests =
+            commands.iter().map(|command| Request { connection: CLIENT, command: command.clone() });
+        self.exchange(&requests.collect::<Vec<_>>(), marker, times);
+    }
+
+    /// Sends the requests in one turn, and runs until the replies contain `marker` this many `times`.
+    fn exchange(&mut self, requests: &[Request], marker: &str, times: u64) {
         self.cluster.received.clear();
-        let frames = commands.iter().map(|command| command.as_bytes());
-        self.cluster.send(frames.map(|bytes| EdgeEvent::Frame { connection: CLIENT, bytes }));
+        self.cluster.recorded = requests.iter().map(|request| request.connection).collect();
+
+        let frames = requests
+            .iter()
+            .map(|it| EdgeEvent::Frame { connection: it.connection, bytes: it.command.as_bytes() });
+        self.cluster.send(frames);
         self.cluster.run_until(|cluster| {
             let replies = String::from_utf8_lossy(&cluster.received);
             assert!(!replies.contains(r#""error""#), "{replies}");
@@ -109,7 +128,7 @@ fn features() -> Vec<&'static str> {
 fn main() {
     println!("{}", features().join(" "));
     let mut it = Workloads { cluster: Cluster::new(), published: 0 };
-    it.connect(0..1);
+    it.connect(0..1, "ada");
     let open = |room| format!(r#"{{"id":{},"room_open":{{"room":"room-{room}"}}}}"#, room + 1);
     it.ask(&(0..=ROOMS).map(open).collect::<Vec<_>>(), r#""room_open""#, ROOMS + 1);
 
@@ -122,11 +141,13 @@ fn main() {
     it.count("history", Workloads::read_history);
 
     let subscribers = 1..SUBSCRIBERS + 1;
-    it.connect(subscribers.clone());
+    it.connect(subscribers.clone(), "ada");
     it.send_from_each(subscribers, &format!(r#"{{"id":2,"subscribe":{{"room":"room-{ROOMS}"}}}}"#));
     it.cluster.run_until(|cluster| cluster.edge().stats().subscriptions == SUBSCRIBERS);
     it.count("fan-out", |it| {
         it.publish(ROOMS..ROOMS + 1, &FAN_OUTS);
         it.cluster.run_until(|cluster| cluster.edge().stats().deliveries == SUBSCRIBERS * total(&FAN_OUTS));
     });
+
+    it.count_application();
 }
