@@ -13,7 +13,7 @@ use super::ids::RoomId;
 use super::messages::erase::BODY_MAX;
 use crate::machine::Unanswered;
 use crate::store::history::reader::{Blocks, NoBlocks};
-use crate::store::rows::{Map, Source};
+use crate::store::rows::{RowTable, Source};
 use crate::wire::chat::Command;
 use crate::wire::codec::Reader;
 use crate::wire::global::GlobalChange;
@@ -87,7 +87,7 @@ impl Chat {
         Guarded { guard, command, .. }: &Guarded<'_>,
         erasures: usize,
         blocks: &mut dyn Blocks,
-        rows: &mut Map,
+        rows: &mut RowTable,
     ) -> Result<(), Unanswered> {
         let action = &command.action;
         let mut source = Source::fetching(blocks, rows);

@@ -17,7 +17,7 @@ use super::state::Step;
 use crate::machine::Unanswered;
 use crate::store::forest::Admits;
 use crate::store::history::reader::Blocks;
-use crate::store::rows::{Map, Source};
+use crate::store::rows::{RowTable, Source};
 
 impl Chat {
     /// Whether empty ops would advance a task, or end an interval that has used up its rows or erasures.
@@ -43,7 +43,7 @@ impl Chat {
         &self,
         timestamp: u64,
         blocks: &mut dyn Blocks,
-        rows: &mut Map,
+        rows: &mut RowTable,
     ) -> Result<Vec<Step>, Unanswered> {
         let mut steps = Vec::new();
         if !self.has_rows() {

@@ -6,7 +6,7 @@ use super::*;
 use crate::chat::global::{self, ExportQuery};
 use crate::chat::ids::RoomId;
 use crate::chat::rows::Tag;
-use crate::store::rows::{Bytes, Map};
+use crate::store::rows::{Bytes, Map, RowTable};
 use crate::types::RELEASE;
 use crate::wire::attachments::{AttachmentChange, AttachmentId, Garbage, REMOVE_OR_POSTPONE, Upload};
 use crate::wire::chat::{ANSWER_HEAD, Erase, JSON};
@@ -97,7 +97,7 @@ impl Harness {
         }
 
         self.chat.set_time(time, None);
-        self.chat.forest.rows.fetched.clone().unwrap_or_default()
+        self.chat.forest.rows.fetched.as_ref().map(RowTable::to_map).unwrap_or_default()
     }
 
     /// Returns the first command's outcome, and all events.
@@ -127,7 +127,7 @@ impl Harness {
         self.flush();
         self.chat.prefetch(self.at().time, &mut [command].into_iter(), &mut 0, &mut self.disk).unwrap();
         self.chat.set_time(self.at().time, None);
-        let fetched = self.chat.forest.rows.fetched.clone().unwrap_or_default();
+        let fetched = self.chat.forest.rows.fetched.as_ref().map(RowTable::to_map).unwrap_or_default();
         let expected = self.apply(command);
         assert_eq!(expected.outcome.error, None);
         assert_eq!(self.chat.missed_rows(), 0);

@@ -9,18 +9,18 @@ const PROBES: u32 = 6;
 
 /// The position of one bit in a slice of bytes.
 #[derive(Clone, Copy)]
-pub(super) struct Bit {
-    pub(super) byte: usize,
-    pub(super) mask: u8,
+struct Bit {
+    byte: usize,
+    mask: u8,
 }
 
 impl Bit {
-    pub(super) fn set(self, bits: &mut [u8]) {
+    fn set(self, bits: &mut [u8]) {
         bits[self.byte] |= self.mask;
     }
 
     /// False for a bit beyond the slice, so that an empty filter passes nothing.
-    pub(super) fn is_set(self, bits: &[u8]) -> bool {
+    fn is_set(self, bits: &[u8]) -> bool {
         bits.get(self.byte).is_some_and(|byte| byte & self.mask != 0)
     }
 }

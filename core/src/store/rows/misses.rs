@@ -5,7 +5,7 @@
 
 use core::sync::atomic::{AtomicU64, Ordering};
 
-use super::{Bytes, Map, Rows, concat, insert, pack, range, unpack};
+use super::{Bytes, Map, RowTable, Rows, concat, pack, unpack};
 
 /// Among fetched rows, a key that begins with this records a [`ScannedRange`].
 const SCANNED: u8 = 0xfe;
@@ -48,17 +48,13 @@ impl ScannedRange<'_> {
     }
 
     /// Both bounds are in the record's key, so that the order of two scans makes no difference.
-    pub(super) fn record(&self, fetched: &mut Map) {
-        insert(
-            fetched,
-            &concat(&[&self.group(), &pack(&[self.from.len() as u64]), self.from, self.end]),
-            &[],
-        );
+    pub(super) fn record(&self, fetched: &mut RowTable) {
+        fetched.insert(&concat(&[&self.group(), &pack(&[self.from.len() as u64]), self.from, self.end]), &[]);
     }
 
-    fn is_within(&self, fetched: &Map) -> bool {
+    fn is_within(&self, fetched: &RowTable) -> bool {
         let group = self.group();
-        range(fetched, &group, &group).any(|(key, _)| {
+        fetched.range(&group, &group).any(|(key, _)| {
             let mut bounds = &key[group.len()..];
             let [from_len] = unpack(&mut bounds);
             let (from, end) = bounds.split_at(from_len as usize);
@@ -86,12 +82,15 @@ impl Rows {
     /// Forgets a fetched row or range, as if it had not been predicted. A row takes the ranges of its prefix with it.
     #[cfg(test)]
     pub(crate) fn omit(&mut self, omitted: &[u8]) {
-        self.fetched.as_mut().expect("rows were fetched").retain(|key, _| {
+        let fetched = self.fetched.as_mut().expect("rows were fetched");
+        for (key, value) in core::mem::take(fetched).to_map() {
             let has_it = key.strip_prefix(&[SCANNED]).is_some_and(|mut rest| {
                 let [len] = unpack(&mut rest);
                 omitted.starts_with(&rest[..len as usize])
             });
-            !has_it && **key != *omitted
-        });
+            if !has_it && *key != *omitted {
+                fetched.insert(&key, &[&value]);
+            }
+        }
     }
 }

@@ -9,6 +9,7 @@ mod misses;
 mod reader;
 mod row;
 mod run;
+mod table;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -19,12 +20,12 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-use self::filter::Bit;
 use self::misses::Misses;
 pub(crate) use self::reader::{Missing, Source};
 pub(crate) use self::row::{Bytes, Life, Owner, concat, pack, unpack};
 use self::row::{CLASSES, KEY_MAX, OVERHEAD, VALUE_MAX};
 use self::run::{Run, put_bytes};
+pub(crate) use self::table::RowTable;
 use self::tree::Tree;
 use self::undo::{RowChange, RowUndo};
 pub(super) use self::work::{Progress, Work};
@@ -45,8 +46,6 @@ const TEXTS: usize = 1;
 pub(super) const WASTE_MAX: u64 = (8 + OVERHEAD + KEY_MAX + VALUE_MAX) as u64;
 /// Maximum bytes of a note in the manifest.
 const NOTE_MAX: usize = 300;
-/// Sizes [`Memtable::hashes`]. An interval mostly uses a small part of its budget, so few of the bits are set.
-const BUDGET_PER_HASH_BYTE: u64 = 256;
 
 pub(crate) type Map = BTreeMap<Bytes, Bytes>;
 
@@ -85,26 +84,11 @@ fn range<'a>(
 /// The rows that one interval has written.
 #[derive(Debug, Default)]
 struct Memtable {
-    rows: Map,
+    rows: RowTable,
     /// For each tree, the bytes that the rows will take in its blocks.
     bytes: [usize; 2],
     /// The number of rows of each class, until they are in a run.
     counts: [u32; CLASSES],
-    /// A bit for the hash of each key. Most lookups are for absent keys, and each would miss the CPU's cache many times.
-    hashes: Vec<u8>,
-}
-
-impl Memtable {
-    /// The bit of `hashes` that stands for a key's hash.
-    fn bit_of(&self, hash: u64) -> Bit {
-        // Scales the upper half of the hash to the length, without a division.
-        let byte = ((hash >> 32) * self.hashes.len() as u64) >> 32;
-        Bit { byte: byte as usize, mask: 1 << (hash % 8) }
-    }
-
-    fn find(&self, key: &[u8], hash: u64) -> Option<&[u8]> {
-        if self.bit_of(hash).is_set(&self.hashes) { find(&self.rows, key) } else { None }
-    }
 }
 
 /// The state at the op of the latest checkpoint.
@@ -139,7 +123,7 @@ pub(crate) struct Rows {
     active: Memtable,
     frozen: Frozen,
     /// What the entry that is being executed may read of earlier intervals.
-    pub(crate) fetched: Option<Map>,
+    pub(crate) fetched: Option<RowTable>,
     pub(crate) misses: Misses,
     undo: RowUndo,
     /// A few small values that stay in memory, and are stored in the manifest.
@@ -202,15 +186,10 @@ impl Rows {
         let size = life.len() + value.len();
         assert!(key.len() <= KEY_MAX && size <= VALUE_MAX, "rows are small");
 
-        if self.active.hashes.is_empty() {
-            self.active.hashes.resize(1 + (self.budget / BUDGET_PER_HASH_BYTE) as usize, 0);
-        }
-        self.active.bit_of(filter::hash(key)).set(&mut self.active.hashes);
-
-        let Memtable { rows, bytes, counts, .. } = &mut self.active;
+        let Memtable { rows, bytes, counts } = &mut self.active;
         bytes[tree_of(key)] += OVERHEAD + key.len() + size;
         counts[row::class_of(life)] += 1;
-        let old = insert(rows, key, &[life, value]);
+        let old = rows.insert(key, &[life, value]);
         if let Some(old) = &old {
             bytes[tree_of(key)] -= OVERHEAD + key.len() + old.len();
             counts[row::class_of(old)] -= 1;
@@ -310,9 +289,12 @@ impl Rows {
         let mut notes = core::mem::take(&mut self.frozen.notes);
         notes.clear();
         self.encode_notes(&mut notes);
+
+        // Growing a large table pauses the shard, so the next interval begins with the capacity that this one needed.
+        let next = Memtable { rows: RowTable::with_capacity(self.active.rows.len()), ..Memtable::default() };
         self.frozen = Frozen {
             is_enabled: self.is_enabled,
-            table: core::mem::take(&mut self.active),
+            table: core::mem::replace(&mut self.active, next),
             notes,
             clock: self.clock,
             holds: self.holds.clone(),

@@ -4,12 +4,11 @@
 //! all blocks that can be fetched together, and discards the result at the end.
 
 use alloc::vec::Vec;
-use core::ops::Bound;
 
 use super::misses::ScannedRange;
 use super::row::{self, Body, Bytes, Life, Owner, StoredRow, concat};
 use super::run::{Cursor, IndexEntry, Run, is_past};
-use super::{Map, SECOND, filter, find, insert, is_held, range, tree_of};
+use super::{RowTable, SECOND, filter, is_held, tree_of};
 use crate::store::forest::Forest;
 use crate::store::grid::block::BlockRef;
 use crate::store::history::reader::Blocks;
@@ -35,7 +34,7 @@ type Sink<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
 pub(crate) struct Source<'a> {
     blocks: Option<&'a mut dyn Blocks>,
     /// Receives all that is read, for the execution of an entry.
-    fetched: Option<&'a mut Map>,
+    fetched: Option<&'a mut RowTable>,
     missing: Option<Missing>,
     /// Whether a read of rows that were not fetched counts as a [miss](super::misses).
     counts_misses: bool,
@@ -58,7 +57,7 @@ impl<'a> Source<'a> {
     }
 
     /// Before execution: reads from `blocks`, and copies what it reads of earlier intervals to `into`.
-    pub(crate) fn fetching(blocks: &'a mut dyn Blocks, into: &'a mut Map) -> Self {
+    pub(crate) fn fetching(blocks: &'a mut dyn Blocks, into: &'a mut RowTable) -> Self {
         Self { fetched: Some(into), ..Self::new(blocks) }
     }
 
@@ -67,9 +66,9 @@ impl<'a> Source<'a> {
         self.missing.map_or(Ok(()), Err)
     }
 
-    /// The map that receives what is read. After a block was missing, the caller acts on a wrong result, and may read rows
+    /// The table that receives what is read. After a block was missing, the caller acts on a wrong result, and may read rows
     /// that a replica with a warmer cache does not read. Such rows must not count as fetched.
-    fn receiver(&mut self) -> Option<&mut Map> {
+    fn receiver(&mut self) -> Option<&mut RowTable> {
         if self.missing.is_none() { self.fetched.as_deref_mut() } else { None }
     }
 
@@ -78,7 +77,7 @@ impl<'a> Source<'a> {
         let fetched =
             if self.blocks.is_some() { self.fetched.as_deref() } else { forest.rows.fetched.as_ref() };
         let hash = filter::hash(key);
-        let found = forest.rows.active.find(key, hash).or_else(|| find(fetched?, key));
+        let found = forest.rows.active.rows.find(key, hash).or_else(|| fetched?.find(key, hash));
         if self.counts_misses {
             forest.rows.check_lookup(key, found.is_some());
         }
@@ -90,14 +89,14 @@ impl<'a> Source<'a> {
         self.blocks.as_ref()?;
         let value = self.stored(forest, key, hash)?;
         if let Some(fetched) = self.receiver() {
-            insert(fetched, key, &[&value]);
+            fetched.insert(key, &[&value]);
         }
         alive(forest, &value).map(|value| concat(&[value]))
     }
 
     /// A key's value before this interval, which is empty if it had none. `None` if a block is missing.
     fn stored(&mut self, forest: &Forest, key: &[u8], hash: u64) -> Option<Bytes> {
-        if let Some(value) = forest.rows.frozen.table.find(key, hash) {
+        if let Some(value) = forest.rows.frozen.table.rows.find(key, hash) {
             return Some(concat(&[value]));
         }
 
@@ -173,10 +172,9 @@ impl<'a> Source<'a> {
             let last_blocks =
                 runs.filter_map(|run| run[..run.partition_point(|entry| entry.first < end)].last());
             let block_start = last_blocks.map(|entry| &*entry.first).fold(prefix, Ord::max);
-            let bounds = (Bound::Included(prefix), Bound::Excluded(&*end));
-            let table_starts = [&rows.active.rows, &rows.frozen.table.rows]
-                .map(|map| map.range::<[u8], _>(bounds).nth_back(WINDOW));
-            let start = table_starts.into_iter().flatten().map(|(key, _)| &**key).fold(block_start, Ord::max);
+            let table_starts =
+                [&rows.active.rows, &rows.frozen.table.rows].map(|table| table.key_before(&end, WINDOW));
+            let start = table_starts.into_iter().flatten().fold(block_start, Ord::max);
 
             let mut found = Vec::new();
             self.scan_until(forest, prefix, &start[prefix.len()..], Some(&end), &mut |key, value| {
@@ -212,7 +210,7 @@ impl<'a> Source<'a> {
             None => rows.fetched.as_ref().unwrap_or(&rows.active.rows),
         };
         let runs: &[Run] = if self.blocks.is_some() { &rows.trees[tree_of(prefix)].runs } else { &[] };
-        let mut maps = [&rows.active.rows, older].map(|map| range(map, prefix, &from).peekable());
+        let mut maps = [&rows.active.rows, older].map(|map| map.range(prefix, &from).peekable());
         let mut cursors: Vec<Cursor> = runs.iter().map(|run| Cursor::new(run, &from)).collect();
 
         while self.refill(forest, runs, &mut cursors, prefix, &from) {
@@ -228,7 +226,7 @@ impl<'a> Source<'a> {
                 && let Some(value) = alive(forest, row.value)
             {
                 if let Some(fetched) = self.receiver() {
-                    insert(fetched, row.key, &[row.value]);
+                    fetched.insert(row.key, &[row.value]);
                 }
                 if !sink(rest, value) {
                     return;
@@ -278,13 +276,13 @@ impl<'a> Source<'a> {
     pub(crate) fn cover(&mut self, forest: &Forest, prefix: &[u8], from: &[u8], mut limit: usize) {
         // The order in which commands are fetched depends on the cache, so a lower limit must not stand for a higher one.
         let mark = concat(&[&[COVERED], &limit.to_be_bytes(), prefix, from]);
-        if self.fetched.as_ref().is_some_and(|fetched| find(fetched, &mark).is_none()) {
+        if self.fetched.as_ref().is_some_and(|fetched| fetched.find(&mark, filter::hash(&mark)).is_none()) {
             self.scan(forest, prefix, from, &mut |_, _| {
                 limit -= 1;
                 limit > 0
             });
             if let Some(fetched) = self.receiver() {
-                insert(fetched, &mark, &[]);
+                fetched.insert(&mark, &[]);
             }
         }
     }

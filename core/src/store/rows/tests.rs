@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use proptest::prelude::*;
 
-use super::{Life, Map, Missing, Owner, SECOND, Source, TEXT, filter};
+use super::{Life, Missing, Owner, RowTable, SECOND, Source, TEXT, filter};
 use crate::chat::tests::disk::Disk;
 use crate::store::forest::{Forest, ForestShape};
 use crate::store::grid::GridShape;
@@ -174,7 +174,7 @@ fn removed_text_leaves_all_runs_before_it_counts_as_erased() {
 fn execution_sees_what_was_fetched_and_nothing_that_is_only_cached() {
     let mut forest = forest(4096);
     let mut disk = Disk::default();
-    let mut fetched = Map::new();
+    let mut fetched = RowTable::default();
     [b"a", b"b"].into_iter().for_each(|key| forest.rows.put(key, FOR_EVER, key));
     (0..2).for_each(|_| checkpoint(&mut forest, &mut disk));
     let mut none = NoBlocks;

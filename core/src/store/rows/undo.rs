@@ -42,16 +42,18 @@ impl Rows {
     /// All that commands can change, as text.
     #[cfg(test)]
     pub(in crate::store) fn describe(&self) -> alloc::string::String {
-        let Memtable { rows, bytes, counts, .. } = &self.active;
+        let Memtable { rows, bytes, counts } = &self.active;
         let ends: Vec<_> = self.ends.iter().map(|end| end.now).enumerate().filter(|end| end.1 > 0).collect();
         alloc::format!("{:?}", (rows, bytes, counts, ends, &self.notes, &self.holds, self.drops_text))
     }
 }
 
 impl Memtable {
-    /// The key's bit in `hashes` stays set, which only costs a lookup.
     fn put_back(&mut self, key: &[u8], old: Option<&[u8]>) {
-        let new = replace(&mut self.rows, key, old).expect("the change has written the row");
+        let new = match old {
+            Some(old) => self.rows.insert(key, &[old]).expect("the change has written the row"),
+            None => self.rows.remove_newest(key),
+        };
         self.bytes[tree_of(key)] -= OVERHEAD + key.len() + new.len();
         self.counts[row::class_of(&new)] -= 1;
 

@@ -3,7 +3,6 @@
 //! Invariant: the work depends only on the frozen state (I34), and readers see none of it until it is installed.
 
 use alloc::vec::Vec;
-use core::ops::Bound;
 
 use super::row::{Bytes, Life, Owner, concat};
 use super::run::{Builder, Cursor, Run};
@@ -145,7 +144,7 @@ impl Rows {
     fn flush_step(&self, work: &mut Work, writer: &mut Writer, cuts: &[u64]) -> Result<(), WorkError> {
         let run = &mut work.runs[work.flushed];
         let is_bottom = self.trees[work.flushed].runs.is_empty();
-        let rows = self.frozen.table.rows.range::<[u8], _>((Bound::Included(&*work.next), Bound::Unbounded));
+        let rows = self.frozen.table.rows.range(&[], &work.next);
 
         for (key, value) in rows.skip_while(|(key, _)| tree_of(key) < work.flushed) {
             if tree_of(key) > work.flushed {
