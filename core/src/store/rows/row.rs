@@ -7,8 +7,10 @@ use smallvec::SmallVec;
 use crate::wire::codec::Malformed;
 
 /// A key or a value. Most need no allocation.
-pub(crate) type Bytes = SmallVec<[u8; 40]>;
+pub(crate) type Bytes = SmallVec<[u8; INLINE_MAX]>;
 
+/// The most that [`Bytes`] holds without an allocation.
+const INLINE_MAX: usize = 40;
 /// Maximum bytes of a key.
 pub(super) const KEY_MAX: usize = 272;
 /// Maximum bytes of a value with its [`Life`].
@@ -110,9 +112,16 @@ fn next_number(bytes: &mut &[u8]) -> u64 {
 
 #[inline(never)]
 pub(crate) fn concat(parts: &[&[u8]]) -> Bytes {
-    let mut bytes = Bytes::new();
-    parts.iter().for_each(|part| bytes.extend_from_slice(part));
-    bytes
+    let mut inline = [0; INLINE_MAX];
+    let mut len = 0;
+    for part in parts {
+        let Some(space) = inline.get_mut(len..len + part.len()) else {
+            return Bytes::from_vec(parts.concat());
+        };
+        space.copy_from_slice(part);
+        len += part.len();
+    }
+    Bytes::from_buf_and_len(inline, len)
 }
 
 /// A row as it is stored.
