@@ -10,7 +10,7 @@ use crate::world::World;
 
 /// How long the next operation waits for an audit before the faults pause, and in all.
 const STARVED_AFTER: Duration = Duration::from_millis(1_500);
-const WAIT_MAX: Duration = Duration::from_secs(8);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 impl World<'_> {
     /// Lets the model finish its audits before the next operation.
