@@ -13,8 +13,6 @@ use super::{Options, explain};
 use crate::repository::{Outcome, output_of};
 
 const TIGERCHAT: &str = "TigerChat";
-/// Rooms whose history fills about three quarters of a MiB in TigerChat.
-const ROOMS_PER_MIB: u32 = 125;
 const PLAIN: Clients = Clients { connections: 64, depth: 1 };
 const PIPELINED: Clients = Clients { connections: 8, depth: 16 };
 
@@ -57,22 +55,23 @@ struct Cache {
     /// The arguments for `serve --set` that give the caches their size.
     settings: Vec<String>,
     total_mib: u32,
-    /// The part that can hold messages.
-    history_mib: u32,
+    /// A number of rooms whose history and members fit.
+    fitting_rooms: u32,
 }
 
-/// The only place that knows how TigerChat's caches are sized: 256 blocks for history, and 64 MiB for rows.
+/// The only place that knows how TigerChat's caches are sized.
 fn tigerchat_cache() -> Cache {
-    let block_kib = 64;
-    let history_mib = 256 * block_kib / 1024;
-    Cache { settings: vec![format!("shard.block_kib={block_kib}")], total_mib: history_mib + 64, history_mib }
+    let total_mib = 256;
+    // Outside the node's budget, its replica has reserves for history and for rows.
+    let budget_mib = total_mib - 16 - 64;
+    Cache { settings: vec![format!("storage.cache_mib={budget_mib}")], total_mib, fitting_rooms: 20_000 }
 }
 
 /// In each round every system runs alone on a fresh cluster, and a different system goes first.
 pub(super) fn run(ours: &Program, workload: Workload, options: &Options) -> Outcome<Report> {
     let postgres = (workload == Workload::Peak).then(tools::postgres).transpose()?;
     let cache = tigerchat_cache();
-    let fitting = cache.history_mib * ROOMS_PER_MIB;
+    let fitting = cache.fitting_rooms;
     let rooms = if options.rooms.is_empty() { &[fitting, 10 * fitting][..] } else { &options.rooms };
     let mut data_sets: Vec<_> = rooms.iter().map(|&rooms| DataSet { rooms, lines: Vec::new() }).collect();
 
