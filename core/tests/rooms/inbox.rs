@@ -2,9 +2,12 @@
 
 use serde_json::json;
 use tigerchat_core::chat::Limits;
+use tigerchat_core::shard::map::{ShardMap, TenantShards};
+use tigerchat_core::types::{ReplicaId, TenantId};
 use tigerchat_core::wire::frame::Command;
 
-use super::{harness, restart_from_checkpoint, team};
+use super::{harness, harness_of_release, restart_from_checkpoint, team, upgrade};
+use crate::support::cluster::SHARD;
 use crate::support::users::{column, column_of};
 
 #[test]
@@ -139,4 +142,30 @@ fn a_message_in_a_room_whose_history_has_expired_is_pushed_as_unread() {
     ada.send(harness, "team", "hi");
     harness.pass(200);
     assert_eq!(bob.pushes(harness, "room_changed").last().map(|push| &push["unread"]), Some(&json!(1)));
+}
+
+#[test]
+fn a_mention_that_is_pushed_just_after_an_upgrade_is_also_listed() {
+    let harness = &mut harness_of_release(2);
+    harness.pass(3_000);
+    let (mut ada, mut bob) = team(harness);
+    harness.pass(200);
+
+    // No answer reports the new release, and only ada's edge learns of it from the directory.
+    harness.cluster.lost.push(Command::Answer);
+    upgrade(harness);
+    harness.pass(1_500);
+    let mut map = ShardMap::default();
+    (map.is_complete, map.is_extended) = (true, true);
+    map.replicas.insert(SHARD, (0..3).map(ReplicaId).collect());
+    map.tenants.insert(TenantId(1), TenantShards { shards: vec![SHARD], is_dedicated: false });
+    let now = harness.cluster.now;
+    harness.edge(0).set_shard_map(now, map);
+
+    ada.ok(harness, "publish", json!({"room": "team", "body": 0, "mentions": ["bob"]}));
+    harness.pass(200);
+    assert_eq!(bob.pushes(harness, "room_changed").last().unwrap()["mentions"], 1);
+
+    harness.cluster.lost.clear();
+    assert_eq!(bob.ok(harness, "rooms", json!({}))["mentions"], 1);
 }

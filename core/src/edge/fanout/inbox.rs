@@ -413,7 +413,7 @@ impl Inboxes {
     }
 
     /// Merges a page of memberships, or asks for it again.
-    pub(crate) fn on_page(&mut self, upstream: &Upstream, query: &[u8], answer: Option<Answer<'_>>) {
+    pub(crate) fn on_page(&mut self, upstream: &mut Upstream, query: &[u8], answer: Option<Answer<'_>>) {
         let (id, user, from) = subject(query);
         let Inboxes { tenants, to_load, owed, has_changed_rooms, .. } = self;
         let Some(tenant) = tenants.get_mut(&id) else { return };
@@ -422,6 +422,12 @@ impl Inboxes {
             to_load.entry((id, user.into())).or_insert(from);
             return;
         };
+
+        let has_personal_data = head.older;
+        if has_personal_data {
+            upstream.support.note_personal_data();
+        }
+
         tenant.put_blocks(user, head.thread[1], owed);
         while let Some((room, state, personal)) = next_room(&mut answer) {
             let (before, was_pushed) = (tenant.counts(room), tenant.state(user, room).is_some());

@@ -254,7 +254,9 @@ impl Edge {
         while !reader.is_empty() {
             if PersonEvent::is_next(&reader) {
                 let Ok(event) = PersonEvent::decode(&mut reader) else { return self.env.stats.ignored += 1 };
-                self.shards.get_mut(shard).inboxes.apply_personal(event, op);
+                let Shard { upstream, inboxes, .. } = self.shards.get_mut(shard);
+                upstream.support.note_personal_data();
+                inboxes.apply_personal(event, op);
                 continue;
             }
             if ShardEvent::is_next(&reader)

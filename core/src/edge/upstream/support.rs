@@ -1,7 +1,7 @@
 //! The features of the shard's release, and the revocations that it holds.
 //!
 //! Invariant: no command of a later release is sent while a replica might not decode it. That is ruled out by an
-//! answer from a state of that release, because its upgrade is then committed, or else by the directory.
+//! answer or event from a state of that release, because its upgrade is then committed, or else by the directory.
 
 use core::time::Duration;
 
@@ -43,7 +43,7 @@ pub(crate) struct Support {
     pause: Duration,
     /// The edge uses only release 1, and never asks.
     is_disabled: bool,
-    /// The directory vouches for release 2.
+    /// The directory or the shard's own data vouches for release 2.
     is_assumed: bool,
     /// The op of the last answer from a release in which any entry can be a parent.
     lenient_op: u64,
@@ -112,6 +112,15 @@ impl Support {
 
     pub(crate) fn note_member(&mut self) {
         self.has_members = true;
+    }
+
+    /// Notes that the shard has sent a user's mentions, settings or blocks, which only release 3 and later have.
+    /// They are pushed at once, so `rooms` must include them without waiting for the next question about the release.
+    pub(crate) fn note_personal_data(&mut self) {
+        if !self.is_disabled {
+            self.is_assumed = true;
+            self.release = self.release.max(STRICT_RELEASE);
+        }
     }
 
     pub(crate) fn disable(&mut self) {
