@@ -169,3 +169,26 @@ fn a_mention_that_is_pushed_just_after_an_upgrade_is_also_listed() {
     harness.cluster.lost.clear();
     assert_eq!(bob.ok(harness, "rooms", json!({}))["mentions"], 1);
 }
+
+#[test]
+fn a_listed_room_that_ends_before_the_memberships_are_loaded_is_pushed_as_removed() {
+    for (method, fields) in
+        [("member_remove", json!({"room": "team", "user": "cy"})), ("room_delete", json!({"room": "team"}))]
+    {
+        let harness = &mut harness();
+        let mut ada = team(harness).0;
+        ada.ok(harness, "member_set", json!({"room": "team", "user": "cy"}));
+        harness.pass(200);
+
+        // The first page of memberships is lost, and the edge asks again only after the change.
+        harness.cluster.lost.push(Command::Answer);
+        let mut cy = harness.user(1, "cy");
+        harness.pass(1);
+        harness.cluster.lost.clear();
+        assert_eq!(column_of(&cy.ok(harness, "rooms", json!({}))["rooms"], "room"), json!(["team"]));
+        ada.ok(harness, method, fields);
+
+        harness.pass(2_000);
+        assert_eq!(cy.pushes(harness, "room_changed"), [json!({"removed": true})], "{method}");
+    }
+}

@@ -66,6 +66,9 @@ struct Inbox {
     is_known: bool,
     /// The op from which `rooms` is complete.
     complete_from: Option<u64>,
+    /// The rooms that a client has listed while `rooms` had no such membership, each with the op of the listing.
+    /// If the membership ends before it is loaded, nothing else shows that the client needs a push.
+    only_listed: BTreeMap<Name, u64>,
 }
 
 /// A user's state in a room as of an op.
@@ -149,6 +152,9 @@ impl Tenant {
                     watched.state = (state, op);
                 }
                 watched.users.insert(user.clone());
+                if state.role.is_member() {
+                    inbox.only_listed.remove(room);
+                }
                 let own = inbox.rooms.entry(name).or_default();
                 (own.state, own.op) = (state, op);
             }
@@ -176,6 +182,17 @@ impl Tenant {
             }
         }
         self.changed.insert(room.clone());
+    }
+
+    /// Owes the removal of each room that was listed before a complete load which did not have it.
+    fn owe_ended_listings(&mut self, user: &str, owed: &mut BTreeMap<ConnectionId, BTreeSet<Name>>) {
+        let Some(inbox) = self.users.get_mut(user) else { return };
+        let Some(loaded_at) = inbox.complete_from else { return };
+
+        let listed = core::mem::take(&mut inbox.only_listed);
+        let (ended, later): (BTreeMap<_, _>, _) = listed.into_iter().partition(|(_, op)| *op < loaded_at);
+        inbox.only_listed = later;
+        ended.keys().for_each(|room| self.owe(user, room, owed));
     }
 
     fn owe(&self, user: &str, room: &Name, owed: &mut BTreeMap<ConnectionId, BTreeSet<Name>>) {
@@ -210,6 +227,19 @@ impl Inboxes {
     pub(crate) fn listed(&mut self, user: &User) {
         let inbox = self.tenants.get_mut(&user.tenant).and_then(|tenant| tenant.users.get_mut(&user.name));
         inbox.into_iter().for_each(|inbox| inbox.is_known = true);
+    }
+
+    /// Notes the rooms that a client has listed as of `op`, so that the end of each membership is pushed.
+    pub(crate) fn on_listing(&mut self, user: &User, rooms: &[&str], op: u64) {
+        let Some(tenant) = self.tenants.get_mut(&user.tenant) else { return };
+        let Some(inbox) = tenant.users.get_mut(&user.name) else { return };
+
+        for &room in rooms {
+            if !inbox.rooms.get(room).is_some_and(|own| own.state.role.is_member()) {
+                inbox.only_listed.insert(room.into(), op);
+            }
+        }
+        tenant.owe_ended_listings(&user.name, &mut self.owed);
     }
 
     pub(crate) fn reload(&mut self) {
@@ -363,6 +393,7 @@ impl Inboxes {
     pub(crate) fn rooms_of(&self, connection: ConnectionId, user: &User) -> Vec<Name> {
         let inbox = self.tenants.get(&user.tenant).and_then(|it| it.users.get(&user.name));
         let mut rooms: Vec<Name> = inbox.map(|it| it.rooms.keys().cloned().collect()).unwrap_or_default();
+        rooms.extend(inbox.into_iter().flat_map(|it| it.only_listed.keys().cloned()));
         for room in self.owed.get(&connection).into_iter().flatten().filter(|it| !it.is_empty()) {
             rooms.push(room.clone());
         }
@@ -376,6 +407,9 @@ impl Inboxes {
         }
         if let Some(tenant) = self.tenants.get_mut(&user.tenant) {
             tenant.put(&user.name, room, None, u64::MAX);
+            if let Some(inbox) = tenant.users.get_mut(&user.name) {
+                inbox.only_listed.remove(room);
+            }
         }
     }
 
@@ -460,6 +494,7 @@ impl Inboxes {
                 tenant.owe(user, &room, owed);
             }
         }
+        tenant.owe_ended_listings(user, owed);
     }
 
     /// Sends a round of pushes, if one is due. A client that is behind stays owed.

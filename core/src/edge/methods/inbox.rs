@@ -90,6 +90,14 @@ impl Call<'_> {
     }
 }
 
+/// The names of the rooms in a shard's page.
+pub(crate) fn listed_rooms<'a>(shard: ShardId, page: &Answer<'a>) -> Vec<&'a str> {
+    let mut items = page.items.clone();
+    core::iter::from_fn(|| decode_room(shard, &page.head, &mut items).ok())
+        .map(|room| room.item.room)
+        .collect()
+}
+
 fn decode_room<'a>(
     shard: ShardId,
     head: &AnswerHead,
@@ -129,6 +137,10 @@ struct Gather {
 impl Gathers {
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.waiting.first_key_value().map(|(_, gather)| gather.until)
+    }
+
+    pub(crate) fn user(&self, number: u64) -> Option<&User> {
+        self.waiting.get(&number).map(|gather| &gather.user)
     }
 
     pub(crate) fn next_number(&self) -> u64 {

@@ -27,7 +27,7 @@ use rand_chacha::rand_core::Rng as _;
 
 pub(crate) use self::block_copies::BlockCopies;
 pub(crate) use self::causes::refusal_of_write;
-pub(crate) use self::inbox::Gathers;
+pub(crate) use self::inbox::{Gathers, listed_rooms};
 use super::api::{Conditions, Consistency, Method, PeopleReply, Refusal, Reply, ReplyTo, Scope, ShardOp};
 use super::auth::User;
 use super::connections::Connections;

@@ -2,7 +2,7 @@
 
 use super::Edge;
 use crate::edge::api::{Conditions, Refusal};
-use crate::edge::methods::Call;
+use crate::edge::methods::{Call, listed_rooms};
 use crate::edge::shards::Shard;
 use crate::edge::upstream::{Answer, Held, Purpose, Read, Step};
 use crate::errors::ErrorCode;
@@ -62,7 +62,20 @@ impl Edge {
             (floor, is_early || is_short || awaits_split == Ok(true)),
             epoch,
         ) {
+            self.note_listing(shard, &read, &answer);
             self.end_read(shard, read, Ok(answer));
+        }
+    }
+
+    /// If the answer is a page of `rooms`, passes its rooms to the user's inbox.
+    fn note_listing(&mut self, shard: ShardId, read: &Read, answer: &Answer<'_>) {
+        let user = match (read.purpose, read.held.as_deref()) {
+            (Purpose::Rooms { gather }, _) => self.gathers.user(gather),
+            (_, Some(Held { user, step: Step::Inbox, .. })) => Some(user),
+            _ => None,
+        };
+        if let Some(user) = user {
+            self.shards.get_mut(shard).inboxes.on_listing(user, &listed_rooms(shard, answer), answer.commit);
         }
     }
 
