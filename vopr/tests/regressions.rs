@@ -20,6 +20,7 @@ fn runs_that_once_failed_pass() {
 #[test]
 fn swarm_seeds_that_once_failed_pass() {
     for (seed, cause) in [
+        (180_022_001_765, "a message gets a new key while a timeline still has its lost entry"),
         (180_022_001_135, "a user is removed from a listed room before the edge has loaded the memberships"),
         (180_022_000_693, "an edge pushes a mention before it has asked for the shard's new release"),
         (179_920_001_028, "a page after the last expired entry"),

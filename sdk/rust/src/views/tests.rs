@@ -96,6 +96,17 @@ fn an_acknowledged_message_leaves_when_the_timeline_starts_in_another_cluster() 
 }
 
 #[test]
+fn a_message_that_is_queued_again_replaces_its_lost_entry() {
+    let mut state = timeline();
+    queue(&mut state, 6);
+    state.apply(parse(message(6)));
+    assert_eq!(positions(&state), [5, 6]);
+
+    queue(&mut state, 6);
+    assert_eq!(positions(&state), [5, 0]);
+}
+
+#[test]
 fn a_pending_message_shows_why_it_waits() {
     let (mut state, error) = (timeline(), ServerError::from(ErrorCode::SlowMode));
     let ticket = queue(&mut state, 6);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tigerchat_protocol::client::{Output, json};
 
-use super::message::{Delivery, Message};
+use super::message::{Delivery, Message, MessageId};
 use super::view::{Effect, Model, ViewStatus};
 use crate::shared::Event;
 use crate::{Entry, EntryKind, Failure, Json, Page, QueuedWrite, Receipt, State, Ticket};
@@ -294,6 +294,9 @@ impl TimelineState {
         let parent = draft.parent.filter(|parent| *parent > 0);
         let is_listed = draft.room == self.room && self.includes(parent);
         if is_listed {
+            // A write gets a new key after its entry has arrived only if a recovery has lost that entry.
+            self.rows.retain(|row| row.message.id != MessageId::of(write.ticket));
+
             let message =
                 Message::pending(write.ticket, self.user.clone(), draft.body.clone(), parent).into();
             self.unconfirmed
