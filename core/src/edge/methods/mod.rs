@@ -76,8 +76,11 @@ impl<'a> Call<'a> {
                 error,
                 "the replicas have no keys: receipts need a cluster that `tigerchat init` has made",
             )),
-            (_, Some(_)) => self.check_answer(&answer),
             _ if self.is_of_other_epoch(&answer) => self.check_answer(&answer),
+            (Step::Receipt(signatures), _) if signatures.are_outdated_by(&answer) => {
+                self.restart_receipt(signatures)
+            }
+            (_, Some(_)) => self.check_answer(&answer),
             (Step::Receipt(signatures), None) => self.add_signature(signatures, answer),
             (Step::Members { limit }, None) => self.list_members(limit, answer),
             (Step::Info, None) => self.describe_room(answer),

@@ -1,7 +1,7 @@
 //! The command `receipt`: the edge asks one replica after another for its signature.
 //!
 //! Invariant: a receipt has the signatures of a majority of the voters, all for the same statement (I58). The first answer
-//! fixes the statement. The edge cannot forge a signature, and does not check them: the client does.
+//! fixes the statement, for as long as its entry exists. The edge cannot forge a signature, and does not check them: the client does.
 
 use super::Call;
 use crate::edge::api::{Consistency, Receipt, Refusal, Reply, Served};
@@ -14,10 +14,35 @@ use crate::wire::rooms::{RoomQuery, Subject};
 /// How often each replica can be asked before the edge gives up.
 const ROUNDS: usize = 2;
 
+impl Signatures {
+    /// Whether retention or the room's deletion has removed the signed entry, and the client's request now means another.
+    pub(super) fn are_outdated_by(&self, Answer { head, .. }: &Answer<'_>) -> bool {
+        self.epoch.is_some_and(|epoch| match head.error {
+            Some(ErrorCode::PositionGone | ErrorCode::PositionAhead) => self.wanted == 0,
+            Some(_) => false,
+            None => head.epoch != epoch,
+        })
+    }
+}
+
 impl Call<'_> {
     /// Without `seq`, the receipt is for the room's head.
     pub(crate) fn receipt(&mut self, seq: Option<u64>, read: &Consistency) -> Served {
-        self.ask_to_sign(seq.unwrap_or(0), read, Signatures::default(), None)
+        let wanted = seq.unwrap_or(0);
+        self.ask_to_sign(wanted, read, Signatures { wanted, ..Signatures::default() }, None)
+    }
+
+    /// Drops the signatures, and asks again. The last answer has raised the connection's floor, so the next is no older.
+    pub(super) fn restart_receipt(&mut self, mut collection: Signatures) -> Served {
+        collection.answers += 1;
+        if collection.answers >= ROUNDS * self.upstream.session.replicas().len() {
+            let cause = "the room's entries are removed faster than the replicas sign them";
+            return Err(Refusal::because(ErrorCode::Behind, cause));
+        }
+
+        collection.epoch = None;
+        collection.signatures.clear();
+        self.ask_to_sign(collection.wanted, &Consistency::default(), collection, None)
     }
 
     fn ask_to_sign(
@@ -34,10 +59,9 @@ impl Call<'_> {
     pub(super) fn add_signature(&mut self, mut collection: Signatures, answer: Answer<'_>) -> Served {
         let Answer { head, mut items, .. } = answer;
         let new = Attestation::decode(&mut items).map_err(|_| ErrorCode::Internal)?;
-        if collection.answers > 0 && collection.epoch != head.epoch {
-            return Err(ErrorCode::EpochMismatch.into());
-        }
-        (collection.epoch, collection.answers) = (head.epoch, collection.answers + 1);
+        collection.epoch = Some(head.epoch);
+        collection.answers += 1;
+
         let Signatures { signatures, answers, since, .. } = &mut collection;
         let is_new = signatures
             .iter()

@@ -180,7 +180,10 @@ pub(crate) struct KeySearch {
 /// The signatures that have been collected for a receipt.
 #[derive(Debug, Default)]
 pub(crate) struct Signatures {
-    pub(crate) epoch: u64,
+    /// The sequence that the client has asked for, or zero for the room's head.
+    pub(crate) wanted: u64,
+    /// The room's epoch, once an answer has fixed the statement.
+    pub(crate) epoch: Option<u64>,
     pub(crate) signatures: Vec<Attestation>,
     pub(crate) answers: usize,
     /// When the first answer arrived.
