@@ -264,7 +264,7 @@ pub struct ForkPoint {
 
 impl ForkPoint {
     /// A command's time is its op's timestamp plus its index, which is below this.
-    const INDEX_MAX: u64 = 1 << 16;
+    pub(crate) const INDEX_MAX: u64 = 1 << 16;
 
     /// The fork of a promotion, whose op has this timestamp.
     #[must_use]

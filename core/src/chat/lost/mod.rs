@@ -24,6 +24,7 @@ use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::chat::{Command, Erase, Key, MessageEvent};
 use crate::wire::codec::Reader;
+use crate::wire::people::devices::DeviceChange;
 use crate::wire::people::repair::{Repair, UserTable};
 use crate::wire::people::{PersonChange, person_id};
 use crate::wire::retention::Policy;
@@ -52,9 +53,12 @@ pub enum LostKind {
     Mute,
     /// The id is the blocker's.
     Block,
-    /// The file has all devices of the tenant, as of the time. Each follows as a [`Self::Device`].
+    /// The file has all devices of the tenant, as of the time. Each follows as a [`Self::Device`]. The number is the
+    /// time of the last op that is known to be in both histories.
     Devices,
     Device,
+    /// No change: the time is that of a later op in the file's log, which may have added a device.
+    DeviceWrite,
     /// The number is the entry's sequence.
     Erase,
     DeleteRoom,
@@ -71,7 +75,7 @@ pub enum LostKind {
 }
 
 impl LostKind {
-    const NAMES: [(Self, &str); 18] = [
+    const NAMES: [(Self, &str); 19] = [
         (Self::Retention, "retention"),
         (Self::RetainBytes, "retain_bytes"),
         (Self::RetainUntilRead, "retain_until_read"),
@@ -82,6 +86,7 @@ impl LostKind {
         (Self::Block, "block"),
         (Self::Devices, "remove_device"),
         (Self::Device, "device"),
+        (Self::DeviceWrite, "device_write"),
         (Self::Erase, "erase"),
         (Self::DeleteRoom, "delete_room"),
         (Self::Cut, "cut"),
@@ -95,6 +100,11 @@ impl LostKind {
     #[must_use]
     pub fn name(self) -> &'static str {
         Self::NAMES[self as usize].1
+    }
+
+    /// Whether it only informs the verdicts on other kinds, and gets no step of its own.
+    pub(crate) fn is_context(self) -> bool {
+        matches!(self, Self::Device | Self::DeviceWrite | Self::UndatedProfiles)
     }
 
     #[must_use]
@@ -158,15 +168,21 @@ pub(crate) struct LostLog {
     /// The encoded commands that may have to be repeated.
     commands: Vec<u8>,
     topics: Vec<Topic>,
+    /// The tenant and the op's timestamp of each command that may have added a device.
+    device_writes: Vec<(TenantId, u64)>,
     reports: Vec<LostChange>,
 }
 
 impl LostLog {
-    /// Takes the commands of one request.
-    pub(crate) fn add(&mut self, commands: &[u8]) {
+    /// Takes the commands of one request, and the timestamp of its op.
+    pub(crate) fn add(&mut self, commands: &[u8], timestamp: u64) {
         let mut reader = Reader::new(commands);
         while let Ok(command) = RoomCommand::decode(&mut reader) {
             let tenant = command.action.subject().tenant;
+            if matches!(command.action, Action::Person(_, PersonChange::Device(_, DeviceChange::Set(_)))) {
+                self.device_writes.push((tenant, timestamp));
+            }
+
             match loss_of(&command.action) {
                 // The cluster keeps its own rooms up to date.
                 _ if tenant == SYSTEM && !command.action.subject().room.is_empty() => {}
@@ -408,8 +424,12 @@ impl Search<'_> {
             if table == UserTable::Devices {
                 self.sink.change(LostChange {
                     time: chat.timestamp,
+                    number: self.since,
                     ..LostChange::of(LostKind::Devices, subject)
                 });
+                for &(_, time) in log.device_writes.iter().filter(|(it, _)| *it == tenant) {
+                    self.sink.change(LostChange { time, ..LostChange::of(LostKind::DeviceWrite, subject) });
+                }
             }
 
             chat.scan_users(&mut source, tenant, table, &[], &mut |row| {

@@ -200,7 +200,8 @@ impl Evidence {
             let forked_at = current.directory().version_of_fork(witness.shard, witness.fork);
             let is_foreign =
                 |id: TenantId| reused.iter().any(|new| new.id == id && Some(new.since) > forked_at);
-            let foreign = witness.changes.extract_if(.., |it| is_foreign(it.tenant));
+            let foreign =
+                witness.changes.extract_if(.., |it| is_foreign(it.tenant)).filter(|it| !it.kind.is_context());
             plan.extend(foreign.map(|it| Step { what: describe(&it), verdict: Verdict::OTHER_TENANT }));
         }
 

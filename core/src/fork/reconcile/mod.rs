@@ -266,7 +266,7 @@ impl<'a> Planner<'a> {
         self.compare_retention(witnesses);
         for witness in witnesses {
             let mut changes = Vec::from_iter(&witness.changes);
-            changes.retain(|it| !matches!(it.kind, LostKind::Device | LostKind::UndatedProfiles));
+            changes.retain(|it| !it.kind.is_context());
 
             // A deletion's own erasures come first, so that the edges do not make them at the same time.
             let place = |it: &LostChange| (it.room.is_empty() && it.kind >= LostKind::DeleteUser, it.tenant);

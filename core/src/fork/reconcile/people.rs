@@ -7,6 +7,7 @@ use super::{Order, Planner, Step, UNDATED_PROFILE, Unreadable, Verdict, Witness,
 use crate::chat::lost::{LostChange, LostKind};
 use crate::edge::TOKEN_LIFETIME_MAX;
 use crate::order;
+use crate::shard::lineage::ForkPoint;
 use crate::types::{ShardId, TenantId};
 use crate::wire::chat::USER_NAME_MAX;
 use crate::wire::codec::Malformed;
@@ -165,7 +166,8 @@ impl Planner<'_> {
                         tenant.0
                     );
                     let command = Repair::RemoveDevice { owner, added }.command(list.subject());
-                    let verdict = if shared_until.is_some_and(|until| added > until) {
+                    let is_undone = shared_until.is_some_and(|until| added > until);
+                    let verdict = if is_undone || !has_had_device(witness, list, added) {
                         Verdict::LeftOut("the old file may never have had that device")
                     } else {
                         Verdict::command(home, command)
@@ -176,4 +178,13 @@ impl Planner<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a file's history has the op that added a device at this time. A recovery also keeps the ops that its source had
+/// in flight, which the lost replicas may have replaced.
+fn has_had_device(witness: &Witness, list: &LostChange, added: u64) -> bool {
+    let end_of_op = |timestamp: u64| timestamp.saturating_add(ForkPoint::INDEX_MAX);
+    let mut writes =
+        witness.changes.iter().filter(|it| it.kind == LostKind::DeviceWrite && it.tenant == list.tenant);
+    added < end_of_op(list.number) || writes.any(|it| (it.time..end_of_op(it.time)).contains(&added))
 }

@@ -436,13 +436,44 @@ fn a_device_from_a_history_that_the_old_file_never_had_stays() {
     let mut west = Shard::new(4);
     west.op += 50;
     west.act(Action::Person(ZED, PROFILE));
-    let witnesses = [west.witness(ForkPoint::recovered(promoted_at, START_S + 100))];
+    let witnesses = [west.witness(ForkPoint::exact(promoted_at, time_of(100)))];
 
     let mut directory = directory_with(&[FIRST_SHARD]);
     assert!(matches!(only_verdict(plan(&[&main], &directory, &witnesses)), Verdict::Repeat { .. }));
 
     record_fork(&mut directory, FIRST_SHARD, promoted_at, NodeId(0));
     assert!(matches!(only_verdict(plan(&[&main], &directory, &witnesses)), Verdict::LeftOut(_)));
+}
+
+#[test]
+fn a_device_that_was_in_flight_at_a_recovery_is_removed_only_if_the_old_file_has_its_op() {
+    let device = |change| Action::Person(ZED, PersonChange::Device([0xff; 16], change));
+    let add = || device(DeviceChange::Set(DeviceUpdate { version: 1, replaces: false, fields: &[] }));
+    let mut recovered = Shard::new(4);
+    let fork = ForkPoint::recovered(recovered.op, START_S + 100);
+    recovered.act(add());
+
+    let verdict_after = |actions: Vec<Action<'_>>| {
+        let mut old = Shard::new(4);
+        let mut log = LostLog::default();
+        for action in actions {
+            let command = admin_command(action, None);
+            old.execute(&command);
+            log.add(&command, time_of(old.op));
+        }
+
+        let mut witness = Witness { shard: FIRST_SHARD, fork, changes: Vec::new() };
+        old.chat.search_lost(fork, &log, &mut old.disk, &mut witness).unwrap();
+        let mut steps = plan(&[&recovered], &Directory::default(), &[witness]);
+        steps.retain(|step| step.what.starts_with("remove_device"));
+        only_verdict(steps)
+    };
+
+    assert!(matches!(verdict_after(vec![add(), device(DeviceChange::Remove)]), Verdict::Repeat { .. }));
+
+    // Another op has replaced it, and then the client may have retried.
+    assert!(matches!(verdict_after(vec![Action::Person(ZED, PROFILE)]), Verdict::LeftOut(_)));
+    assert!(matches!(verdict_after(vec![Action::Person(ZED, PROFILE), add()]), Verdict::LeftOut(_)));
 }
 
 #[test]

@@ -37,7 +37,7 @@ pub fn read_lost(
         unread -= 1;
         for (request, commands) in Requests::new(&entry[ENTRY_HEADER..]) {
             if request.kind == RequestKind::Commands as u32 {
-                log.add(commands);
+                log.add(commands, header.timestamp.get());
             }
         }
         true

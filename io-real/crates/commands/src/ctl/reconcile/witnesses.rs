@@ -122,7 +122,11 @@ fn read(
             let change = lost::parse_change(&line).ok_or_else(cause)?;
             let is_change = !matches!(
                 change.kind,
-                LostKind::Device | LostKind::Devices | LostKind::Other | LostKind::UndatedProfiles
+                LostKind::Device
+                    | LostKind::DeviceWrite
+                    | LostKind::Devices
+                    | LostKind::Other
+                    | LostKind::UndatedProfiles
             );
             changes.push(change);
             if !is_change {
