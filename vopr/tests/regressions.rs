@@ -54,6 +54,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_019_010_065, "the operator repeats a change in the round of a report"),
         (180_022_000_965, "a room's newest entry expires between two signatures of its receipt"),
         (180_020_002_045, "a recovery keeps a new device that the lost replicas never had"),
+        (180_022_001_775, "two old files of a shard show the same lost erasure"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }

@@ -195,6 +195,7 @@ impl Planner<'_> {
 enum Removal {
     Entry { tenant: TenantId, room: String, seq: u64 },
     Member { tenant: TenantId, room: String, user: String },
+    Room { tenant: TenantId, room: String },
 }
 
 impl Removal {
@@ -207,9 +208,20 @@ impl Removal {
             Action::Entry(it, Change::Depart) => {
                 Some(Self::Member { tenant: it.tenant, room: it.room.into(), user: it.user.into() })
             }
+            Action::Delete(it, _) => Some(Self::Room { tenant: it.tenant, room: it.room.into() }),
             _ => None,
         }
     }
+}
+
+/// Keeps one step for a removal that several files show. A second erasure would add a second entry to its room.
+pub(super) fn drop_duplicate_steps(steps: &mut Vec<Step>) {
+    let mut planned = BTreeSet::new();
+    steps.retain(|step| {
+        let Verdict::Repeat { orders, .. } = &step.verdict else { return true };
+        let removals: Option<Vec<Removal>> = orders.iter().map(Removal::of).collect();
+        removals.is_none_or(|removals| planned.insert((step.id(), removals)))
+    });
 }
 
 /// Takes from the deletions what other steps remove. A lost deletion's own erasures and departures are lost changes too.

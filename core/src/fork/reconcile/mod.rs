@@ -284,6 +284,7 @@ impl<'a> Planner<'a> {
                 step.verdict = Verdict::Waits(AWAITS_RELEASE.into());
             }
         }
+        deletion::drop_duplicate_steps(&mut self.steps);
         deletion::drop_duplicate_orders(&mut self.steps);
 
         let (mut last, mut steps): (Vec<Step>, Vec<Step>) =

@@ -308,6 +308,19 @@ fn a_deletion_leaves_out_what_another_step_removes() {
 }
 
 #[test]
+fn a_removal_that_two_files_show_is_repeated_once() {
+    let shard = Shard::new(4);
+    for kind in [LostKind::Erase, LostKind::DeleteRoom] {
+        let change = LostChange::of(kind, Subject { room: "old", ..ZED });
+        let changes = vec![LostChange { epoch: 2, number: 2, ..change }];
+        let witness = Witness { shard: FIRST_SHARD, fork: shard.fork(), changes };
+
+        let steps = plan(&[&shard], &Directory::default(), &[witness.clone(), witness]);
+        assert!(matches!(only_verdict(steps), Verdict::Repeat { .. }));
+    }
+}
+
+#[test]
 fn a_room_that_is_gone_ends_only_a_step_that_is_about_that_room() {
     let orders = ["one", "two"].map(|room| Order::Command {
         shard: FIRST_SHARD,
