@@ -146,3 +146,12 @@ pub(crate) fn erase(room: &mut Room, seq: u64) -> Option<Content> {
     }
     Some((ERASURE, 0, json!({"erased": entry.seq.to_string()})))
 }
+
+/// The operator's erasure adds its entry even if a client has erased the target since the plan was made.
+pub(super) fn repeat_erasure(room: &mut Room, call: &Call) -> Option<Content> {
+    let seq = call.members.number("seq");
+    let body = json!({"erased": seq.to_string()});
+    let was_repeated =
+        room.entries.iter().any(|it| it.kind == ERASURE && it.author == call.user() && it.body == body);
+    erase(room, seq).or((!was_repeated).then_some((ERASURE, 0, body)))
+}

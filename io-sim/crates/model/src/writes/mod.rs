@@ -289,6 +289,7 @@ fn add_entry(room: &mut Room, write: Write<'_>, result: &Value) -> Verdict {
         "edit" => messages::edit(call),
         "handshake" => Some((HANDSHAKE, 0, encryption::handshake_body(call))),
         "react" => messages::react(room, call),
+        "erase" if call.client == OPERATOR => messages::repeat_erasure(room, call),
         "erase" => erase(room, call.members.number("seq")),
         "room_update" => rooms::update(room, call),
         _ => members::change(room, call, seq, time),
