@@ -23,3 +23,5 @@ pub mod situations;
 #[doc(hidden)]
 pub mod tally;
 pub mod trace;
+#[doc(hidden)]
+pub mod wipes;

@@ -25,6 +25,7 @@ use tigerchat_core::wire::entry::Digest;
 use crate::disk::Disk;
 use crate::observe::history::{FinalReplica, FinalRoom, SeenMessage, What};
 use crate::observe::interner::Interner;
+use crate::observe::wipes::WipeState;
 use crate::workload::tenants;
 use crate::world::{CLUSTER, SHARD};
 
@@ -45,6 +46,7 @@ pub struct Watch {
     marks: Marks,
     /// Unlike `last`, this also follows a mirror and a replica that recovers.
     progress: Option<Progress>,
+    pub(super) wipe: Option<WipeState>,
 }
 
 /// All that decides whether a replica's log and role have anything new to report.
@@ -87,6 +89,7 @@ impl Watch {
         self.full = false;
         self.fullest = [0; LOADS];
         self.marks = Marks::default();
+        self.wipe = None;
     }
 
     /// Returns whether the progress differs from that of the last call. Most turns change nothing.

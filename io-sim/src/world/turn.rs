@@ -90,6 +90,7 @@ impl World<'_> {
         };
         let has_changed = self.watches[place].note_progress(progress);
 
+        self.watch_wipe(place, &state);
         self.inspect_view_rooms(place);
         if has_changed && self.has_agents() {
             self.record_replica(place);

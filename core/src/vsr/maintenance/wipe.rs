@@ -54,6 +54,18 @@ impl<M: Machine> Replica<M> {
         self.timers.set(Timer::Wiping, self.deadline_in(self.wiping_pace()));
     }
 
+    /// For the simulator: the address below which the pass has wiped all free blocks, or `u64::MAX` once none is
+    /// left. `None` if no pass is scheduled.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wipe_position(&self) -> Option<u64> {
+        let wiping = &self.checkpointing.wiping;
+        match wiping.stage {
+            Stage::Waiting | Stage::Writing => self.timers.is_set(Timer::Wiping).then_some(wiping.next),
+            Stage::Flushing | Stage::Done => Some(u64::MAX),
+        }
+    }
+
     fn wiping_pace(&self) -> core::time::Duration {
         pace_of(self.timeouts.scrub_cycle, self.last_block().max(1))
     }

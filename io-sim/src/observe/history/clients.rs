@@ -20,6 +20,7 @@ use crate::observe::global::{GlobalEvent, REGIONS};
 use crate::observe::record::Record;
 use crate::observe::remains::Remains;
 use crate::observe::tally::Tally;
+use crate::observe::wipes::WrongWipe;
 use crate::workload::notices::Notice;
 use crate::world::World;
 
@@ -198,6 +199,8 @@ pub enum ClientEvent {
     Tally(Tally),
     #[doc(hidden)]
     Remains(Box<Remains>),
+    #[doc(hidden)]
+    WrongWipe(Box<WrongWipe>),
 }
 
 /// A frame of one of the reference model's clients, or a result of the model.
@@ -242,6 +245,7 @@ impl fmt::Display for ClientEvent {
             Self::Application(event) => event.fmt(f),
             Self::Notice(notice) => write!(f, "operation: {notice:?}"),
             Self::Remains(remains) => remains.fmt(f),
+            Self::WrongWipe(wrong) => wrong.fmt(f),
             Self::Tally(tally) => write!(f, "tally: {tally:?}"),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),

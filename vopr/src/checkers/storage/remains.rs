@@ -1,5 +1,5 @@
 //! The `remains` checker (I38). Every member and mirror has its purges in time. Its file then has no text that is erased,
-//! and none of an entry that its shard no longer serves.
+//! and none of an entry that its shard no longer serves. After a start or a state transfer, it wipes all its free blocks.
 
 use io_sim::observe::history::Violation;
 use io_sim::observe::history::clients::ClientEvent;
@@ -18,6 +18,10 @@ impl Checker for Remains {
     }
 
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
+        if let ClientEvent::WrongWipe(wrong) = event {
+            return violated(NAME, wrong.to_string());
+        }
+
         let ClientEvent::Remains(found) = event else { return Ok(()) };
         let is_removed = |mark: &String| {
             found.erased.contains(mark)
