@@ -1,5 +1,6 @@
 //! The record of a run that checkers and traces read.
 
+mod age_marks;
 mod blocks;
 #[doc(hidden)]
 pub mod conclusions;

@@ -292,14 +292,17 @@ impl Blocks for AllBlocks<'_, '_> {
     }
 }
 
-/// Passes a room's entries to `see`, as far as their blocks are on some disk.
+/// Passes a room's entries to `see`, as far as their blocks are on some disk, and checks their age marks.
 pub(crate) fn read_room(
     chat: &Chat,
     (tenant, room): (TenantId, &str),
     disks: &mut DiskBlocks<'_>,
     mut see: impl FnMut(MessageEvent<'_>),
 ) {
-    let _ = chat.messages(tenant, room, &mut AllBlocks { forest: chat.forest(), disks }, &mut see);
+    let _ = chat.messages(tenant, room, &mut AllBlocks { forest: chat.forest(), disks }, &mut |entry| {
+        super::age_marks::check(chat, &entry);
+        see(entry);
+    });
 }
 
 /// What a replica holds at the end.
@@ -316,7 +319,10 @@ pub(crate) fn final_of(
     let mut blocks = AllBlocks { forest: chat.forest(), disks };
     let rooms = chat.rooms().map(|room| {
         let mut messages = Vec::new();
-        let mut see = |message: MessageEvent<'_>| messages.push(interner.share(seen(message)));
+        let mut see = |message: MessageEvent<'_>| {
+            super::age_marks::check(chat, &message);
+            messages.push(interner.share(seen(message)));
+        };
         let read = chat.messages(room.tenant, room.name, &mut blocks, &mut see);
         assert_eq!(read, Ok(()), "history of {} on replica {} must be intact on some disk", room.name, id.0);
         FinalRoom {

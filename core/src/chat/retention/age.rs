@@ -20,6 +20,7 @@ use super::seconds;
 use crate::chat::ids::RoomId;
 use crate::chat::tables::{self, Counters, Mark, Row as _, number};
 use crate::chat::{Chat, SECOND};
+use crate::types::TenantId;
 use crate::wire::codec::Malformed;
 
 impl Chat {
@@ -46,6 +47,22 @@ impl Chat {
             (self.retention.marks > 0).then(|| tables::marks(&self.forest, id).first().copied()).flatten();
         let until = newest.map(|mark| u64::from(mark.until.get()) * SECOND).filter(|until| *until > 0);
         until.unwrap_or(u64::MAX).max(Counters::at(&self.forest, 0).frozen_until())
+    }
+
+    /// The upper bound that the marks give for an entry's time, in Unix nanoseconds, for the simulator. `None` if the
+    /// shard keeps marks and none covers the entry.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn marked_until(&self, tenant: TenantId, room: &str, seq: u64) -> Option<u64> {
+        if self.retention.marks == 0 {
+            return Some(u64::MAX);
+        }
+
+        let id = self.rooms.find(&self.forest, tenant, room)?;
+        let position = self.base(id).saturating_add(seq);
+        let mark =
+            tables::marks(&self.forest, id).iter().find(|it| (1..=position).contains(&it.from.get()))?;
+        Some((u64::from(mark.until.get()) * SECOND).max(Counters::at(&self.forest, 0).frozen_until()))
     }
 
     /// Records a message's time in the room's marks. Call [`Self::cut_off`] first.
