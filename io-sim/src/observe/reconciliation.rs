@@ -10,6 +10,8 @@ pub enum RestrictionKind {
     Mute,
     Demotion,
     Removal,
+    Revocation,
+    Block,
 }
 
 /// What happens to a member in the new history, before their lost restriction is repeated.

@@ -3,6 +3,7 @@
 //! Invariant: no resident enters the room, and each fork has new users, so nothing else changes their entries.
 
 mod members;
+mod offender;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,12 +18,14 @@ use tigerchat_core::wire::rooms::{
 };
 
 use self::members::{MemberChange, RestrictedMember, Standing};
+use self::offender::RepeatOffender;
 use super::lost_keys::KeyReplacement;
 use super::residents::{self, BACKEND};
 use crate::observe::observer::read_room;
 use crate::observe::reconciliation::{NewerMessage, Reconciliation, Restriction, RestrictionKind};
 use crate::observe::record::Record;
 use crate::operator::console::Console;
+use crate::world::random::{Ppm, Random};
 
 pub(crate) const ROOM: &str = "moderated";
 const MODERATOR: &str = "moderator";
@@ -32,6 +35,8 @@ const COPIED_WITHIN: Duration = Duration::from_millis(300);
 /// The time that the nodes which are cut off get for the restrictions.
 const RESTRICTED_WITHIN: Duration = Duration::from_millis(1_500);
 const READ_PAUSE: Duration = Duration::from_millis(200);
+/// The chance that the lost restrictions supersede earlier ones of the same kind, which the new history has.
+const SUPERSEDES: Ppm = 500_000;
 
 struct Message {
     author: String,
@@ -129,6 +134,17 @@ impl ModeratedRoom {
         commit(console, shard, Action::Entry(entry, change))
     }
 
+    fn delete_user(self, console: &mut Console<'_, '_>, user: &str, erases: bool) -> Option<Acknowledged> {
+        let map = console.world.cluster.seen.directory.shard_map();
+        let shards = map.shards_of(self.tenant);
+        let subject = Subject { tenant: self.tenant, room: "", user };
+        let change = PersonChange::Delete { erases, shards: shards.len() as u16, keep_s: REVOKED_FOR_S };
+
+        let shard = *shards.first()?;
+        let outcome = commit(console, shard, Action::Person(subject, change))?;
+        Some(Acknowledged { kind: RestrictionKind::UserDeletion, shard, op: outcome.op })
+    }
+
     /// `None` if the members cannot be read.
     fn standing(self, console: &mut Console<'_, '_>, user: &str) -> Option<Standing> {
         let members = RoomQuery::Members { tenant: self.tenant, room: ROOM, after: "", limit: 100 };
@@ -170,6 +186,7 @@ pub(crate) struct Moderation {
     /// The author of this message is deleted, with their entries.
     farewell: Message,
     members: Vec<RestrictedMember>,
+    offender: Option<RepeatOffender>,
     key: KeyReplacement,
     acknowledged: Vec<Acknowledged>,
     newer: Vec<Message>,
@@ -188,12 +205,30 @@ impl Moderation {
         commit(console, shard, Action::Plain(Command::RoomOpen { tenant, room: ROOM, user: MODERATOR }))?;
 
         let now_ms = console.world.now.0 / 1_000_000;
-        let members = RestrictedMember::add_all(console, room, now_ms);
+        let deleted_user = format!("zed{now_ms}");
+        let mut members = RestrictedMember::add_all(console, room, now_ms);
+        let mut offender = None;
+        let mut random = Random::new(console.world.cluster.setup.seed, "earlier restrictions", now_ms);
+        if random.chance(SUPERSEDES) && console.world.cluster.seen.directory.is_upgraded() {
+            room.delete_user(console, &deleted_user, false);
+            offender = RepeatOffender::begin(console, tenant, format!("rex{now_ms}"));
+            members.retain(|member| member.restrict_earlier(console).is_some());
+        }
+
         let spam = room.publish(console, &format!("eve{now_ms}"))?;
-        let farewell = room.publish(console, &format!("zed{now_ms}"))?;
+        let farewell = room.publish(console, &deleted_user)?;
         let key = KeyReplacement::begin(console)?;
         console.world.run_for(COPIED_WITHIN);
-        Some(Self { room, spam, farewell, members, key, acknowledged: Vec::new(), newer: Vec::new() })
+        Some(Self {
+            room,
+            spam,
+            farewell,
+            members,
+            offender,
+            key,
+            acknowledged: Vec::new(),
+            newer: Vec::new(),
+        })
     }
 
     /// Commits the restrictions on nodes that are cut off, up to the first that fails.
@@ -205,6 +240,9 @@ impl Moderation {
             self.acknowledged.push(acknowledged);
         }
 
+        if self.offender.as_mut().is_some_and(|it| it.restrict(console).is_none()) {
+            return;
+        }
         for member in &mut self.members {
             if member.restrict(console).is_none() {
                 return;
@@ -248,15 +286,7 @@ impl Moderation {
             return None;
         }
 
-        let map = console.world.cluster.seen.directory.shard_map();
-        let shards = map.shards_of(self.room.tenant);
-        let subject = Subject { tenant: self.room.tenant, room: "", user: &self.farewell.author };
-        let change =
-            PersonChange::Delete { erases: true, shards: shards.len() as u16, keep_s: REVOKED_FOR_S };
-
-        let shard = *shards.first()?;
-        let outcome = commit(console, shard, Action::Person(subject, change))?;
-        Some(Acknowledged { kind: RestrictionKind::UserDeletion, shard, op: outcome.op })
+        self.room.delete_user(console, &self.farewell.author, true)
     }
 
     /// Lets the users act in the new history. `None` if the fork has lost their first messages too, so that
@@ -275,8 +305,10 @@ impl Moderation {
 
     /// Records what holds after the operator's procedure, which could read the old files up to `old_heads`.
     pub(crate) fn record(&self, console: &mut Console<'_, '_>, old_heads: &BTreeMap<ShardId, u64>) {
+        let of_offender = self.offender.as_ref().and_then(|it| it.inspect(console, old_heads));
         if self.room.await_primary(console).is_some() {
-            let found = self.inspect(console, old_heads);
+            let mut found = self.inspect(console, old_heads);
+            found.restrictions.extend(of_offender.unwrap_or_default());
             console.world.record(Record::Reconciled(Box::new(found)));
         }
     }
@@ -290,7 +322,7 @@ impl Moderation {
                 }
                 RestrictionKind::Erasure => self.room.is_erased(console, &self.spam),
                 RestrictionKind::UserDeletion => self.room.is_erased(console, &self.farewell),
-                kind => unreachable!("only members get {kind:?}"),
+                kind => unreachable!("only other users get {kind:?}"),
             };
             restrictions.push(acknowledged.describe(holds, old_heads));
         }

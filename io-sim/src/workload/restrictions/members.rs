@@ -17,6 +17,8 @@ const LATER_CHANGES: [Option<LaterChange>; 5] = [
 ];
 /// The lost mute has no end, so that it differs from this later one.
 const LATER_MUTE_S: u32 = 3_600;
+/// The mute from before the fork outlasts the run.
+const EARLIER_MUTE_S: u32 = 1_800;
 
 #[derive(Clone, Copy)]
 pub(super) enum MemberChange {
@@ -55,8 +57,20 @@ impl RestrictedMember {
             RestrictionKind::Mute => MemberChange::Mute { seconds: u32::MAX },
             RestrictionKind::Demotion => MemberChange::Role(Role::Reader),
             RestrictionKind::Removal => MemberChange::Role(Role::None),
-            RestrictionKind::Erasure | RestrictionKind::UserDeletion => unreachable!("it is one of KINDS"),
+            kind => unreachable!("{kind:?} is not one of KINDS"),
         }
+    }
+
+    /// Gives the member a shorter mute, or else the same restriction, which is then lifted.
+    pub(super) fn restrict_earlier(&self, console: &mut Console<'_, '_>) -> Option<()> {
+        let mut commit = |change| self.room.change_member(console, MODERATOR, &self.user, change);
+        if self.kind == RestrictionKind::Mute {
+            commit(MemberChange::Mute { seconds: EARLIER_MUTE_S })?;
+        } else {
+            commit(self.restriction())?;
+            commit(MemberChange::Role(Role::Member))?;
+        }
+        Some(())
     }
 
     pub(super) fn restrict(&mut self, console: &mut Console<'_, '_>) -> Option<()> {
