@@ -20,8 +20,6 @@ fn runs_that_once_failed_pass() {
 #[test]
 fn swarm_seeds_that_once_failed_pass() {
     for (seed, cause) in [
-        (180_022_001_765, "a message gets a new key while a timeline still has its lost entry"),
-        (180_022_001_135, "a user is removed from a listed room before the edge has loaded the memberships"),
         (180_022_000_693, "an edge pushes a mention before it has asked for the shard's new release"),
         (179_920_001_028, "a page after the last expired entry"),
         (179_920_001_480, "an idle primary crashes and is back within a millisecond"),
@@ -37,6 +35,8 @@ fn swarm_seeds_that_once_failed_pass() {
 #[test]
 fn cluster_seeds_that_once_failed_pass() {
     for (seed, cause) in [
+        (180_022_001_135, "a user is removed from a listed room before the edge has loaded the memberships"),
+        (180_022_001_765, "a message gets a new key while a timeline still has its lost entry"),
         (655_224_809_985, "the target of a move dies just before its promotion"),
         (183_001_396_300, "a node dies just before the faults end"),
         (589_891_445_975, "a repair goes to the node that an unfinished move leaves"),
