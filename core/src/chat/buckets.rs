@@ -55,6 +55,12 @@ impl Chat {
         self.rooms.find(&self.forest, SYSTEM, RANGES_ROOM).is_some()
     }
 
+    /// Whether the file and the tables certainly take one more system room with a title.
+    pub(crate) fn has_space_for_range(&self) -> bool {
+        let lacks_title_row = self.rules().rooms && self.settings.is_full();
+        !(self.forest.is_full() || self.rooms.is_full() || lacks_title_row)
+    }
+
     pub(super) fn room_of_ranges(&self, tenant: TenantId) -> Option<RoomId> {
         self.rooms.find(&self.forest, SYSTEM, &format!("{RANGES_ROOM}.{}", tenant.0))
     }

@@ -419,7 +419,7 @@ fn awaits_ranges(directory: &Directory, shard: ShardId, chat: &Chat) -> bool {
 
     // A shard that cannot store its ranges would wait forever, and could not be given space.
     let has_rules = chat.rules().rooms || fork.restarts_empty();
-    if !has_rules || chat.usage().rooms >= chat.limits().rooms {
+    if !has_rules || !chat.has_space_for_range() {
         return false;
     }
 

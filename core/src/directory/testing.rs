@@ -74,6 +74,15 @@ pub(crate) fn with_ready_tenant() -> Directory {
     directory
 }
 
+/// Restarts a shard without data on the first node.
+pub(crate) fn restart_empty(directory: &mut Directory, shard: ShardId) {
+    let source = (NodeId(0), &Survivor::default());
+    let fork = (shard, ClusterId(u128::MAX / 2));
+    let mut recovery = Recovery::plan(directory, &Observed::default(), fork, source, 1).unwrap();
+    recovery.plan.source = Some(recovery.plan.first);
+    directory.apply(&Change::Recover { recovery }).unwrap();
+}
+
 /// Recovers a shard from the first node. Returns the change which records that the fork serves.
 pub(crate) fn recover(directory: &mut Directory, shard: ShardId, time: u64) -> Change {
     let source = (NodeId(0), &Survivor::default());

@@ -1,6 +1,7 @@
 //! Checkpoint work, turn by turn, and its record in the superblock.
 
 use super::*;
+use crate::directory::{Steward, testing};
 
 fn made(stored: &mut Stored) -> u64 {
     stored.one.machine.forest_mut().writer().made()
@@ -202,6 +203,18 @@ fn h35_a_full_grid_checks_once_a_second_whether_entries_would_free_space() {
     (60..=1_024).for_each(|address| one.machine.forest_mut().writer().free.release(address));
     holds_after(&mut one, ms(1_000), makes_entry);
     assert_eq!((makes_entry(&mut one), timer(&one, Timer::Freeing)), (true, Some(ms(2))));
+}
+
+#[test]
+fn h35_a_full_shard_admits_edges_although_it_lacks_its_ranges() {
+    let admits_edges = |mut one: One| {
+        let mut directory = testing::with_ready_tenant();
+        testing::restart_empty(&mut directory, one.config.shard);
+        Steward::default().tick(one.now, &directory, &mut one, &mut vec![], &mut vec![]);
+        one.sole_client.is_none()
+    };
+    assert!(!admits_edges(Stored::at(16).one));
+    assert!(admits_edges(full()));
 }
 
 /// Executes six intervals of 128 ops, with `messages` long messages per op. For each op during a
