@@ -323,6 +323,20 @@ def test_an_abandoned_file_without_a_superblock_stays_due(tmp_path):
         assert site.files("a", "damaged.abandoned")
 
 
+def test_a_node_is_not_removed_before_its_old_files_are_read(tmp_path):
+    with Fragile(tmp_path / "cluster", shards=1) as site:
+        site.begin().kill("bc")
+        site.ctl("recover", "--yes")
+        site.resume("bc")
+        site.heals()
+        wait_until("the old file is set aside", lambda: site.files("b", "*.abandoned"))
+        assert "run `tigerctl reconcile` first" in site.ctl("node", "remove", "b", "--yes", code=1)
+
+        site.ctl("reconcile")
+        site.add_node("d")
+        assert "erasures do not reach" in site.ctl("node", "remove", "b", "--yes", "--no-wait")
+
+
 @pytest.mark.parametrize("is_recovered", [True, pytest.param(False, marks=pytest.mark.slow)])
 def test_an_unlisted_file_of_the_current_history_shows_no_lost_changes(tmp_path, is_recovered):
     with Fragile(tmp_path / "cluster") as site:

@@ -10,7 +10,7 @@ use tigerchat_runtime::error::{Failure, joined};
 
 use super::fleet::{Fleet, FleetError, Seen, primary};
 use super::shards::{NO_COORDINATOR, reported};
-use super::{region, roster, terminal};
+use super::{reconcile, region, roster, terminal};
 use crate::cli::placement::{NodeChange, ShardAdd};
 use crate::{admin, audit, cli};
 
@@ -133,6 +133,8 @@ pub(crate) fn remove_node(fleet: &mut Fleet, args: &NodeChange) -> Result<(), Fl
     if roster::is_peer(fleet, name) {
         return roster::remove_peer(fleet, name);
     }
+
+    reconcile::require_settled(fleet, name)?;
     fleet.change(&Action::NodeRemove { node: name.clone() })?;
     if args.no_wait {
         println!("node {name} is being removed: the same command without --no-wait waits for that");

@@ -143,7 +143,7 @@ impl Control {
             }
             Request::StoredShards => authorize(caller, &["recover"]).map(|()| self.stored_shards()),
             Request::Witnesses => {
-                authorize(caller, &["recover"]).and_then(|()| self.list_witnesses(progress))
+                authorize(caller, &["recover", "node-remove"]).and_then(|()| self.list_witnesses(progress))
             }
             Request::LostDirectory { name } => {
                 authorize(caller, &["recover"]).map(|()| self.send_lost_directory(&name, progress))

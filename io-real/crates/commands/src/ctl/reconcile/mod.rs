@@ -21,6 +21,7 @@ use tigerchat_runtime::stdout::printable;
 
 use self::saved::Saved;
 pub(crate) use self::steps::result_line;
+pub(super) use self::witnesses::require_settled;
 use super::fleet::{Fleet, FleetError, Seen, primary};
 use super::shards::reported;
 use super::terminal;

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use tigerchat_core::chat::lost::LostKind;
-use tigerchat_core::directory::DirectoryLog;
+use tigerchat_core::directory::{DirectoryLog, NodeState};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::fork::reconcile::{Evidence, Findings, OldFile, Unreadable, WitnessName};
 use tigerchat_core::shard::lineage::ForkPoint;
@@ -20,8 +20,42 @@ use super::saved::Saved;
 use crate::ctl::fleet::{Fleet, FleetError, Seen};
 use crate::ctl::health::all_silent;
 
-fn is_unknown_request(error: &LinkError) -> bool {
-    matches!(error, LinkError::Refused(message) if message.starts_with(&ErrorCode::Unsupported.code().to_string()))
+fn has_code(error: &LinkError, code: ErrorCode) -> bool {
+    matches!(error, LinkError::Refused(message) if message.starts_with(&code.code().to_string()))
+}
+
+/// Refuses the removal of a running node that has witnesses, because no command could read them afterwards.
+pub(in crate::ctl) fn require_settled(fleet: &mut Fleet, node: &str) -> Result<(), FleetError> {
+    let is_up = fleet.survey().iter().any(|it| it.name == node && it.status.is_some());
+    let is_active = fleet.directory().node_named(node).is_some_and(|it| it.state == NodeState::Active);
+    let remote = fleet.remotes.iter_mut().find(|it| it.name == node);
+    let Some(remote) = remote.filter(|_| is_up && is_active) else { return Ok(()) };
+
+    let found: Witnesses = match remote.ask(&Request::Witnesses) {
+        Ok(found) => found,
+        // An older node has no witnesses. A forbidden removal is refused and audited when it is ordered.
+        Err(error)
+            if has_code(&error, ErrorCode::Unsupported) || has_code(&error, ErrorCode::CommandForbidden) =>
+        {
+            return Ok(());
+        }
+        Err(error) => return Err(FleetError::call(remote, error)),
+    };
+
+    let mut due = found.files.iter().map(|(_, it)| &it.file).chain(&found.directories);
+    if let Some(file) = due.next() {
+        let cause = format!(
+            "{} on node {node} may show lost erasures and bans: run `tigerctl reconcile` first, and delete any file \
+             that it cannot read",
+            printable(file)
+        );
+        return Err(FleetError::Refused(ErrorCode::LossUnsettled, cause));
+    }
+
+    for file in &found.settled {
+        println!("erasures do not reach {} on node {node}: delete it after the removal", printable(file));
+    }
+    Ok(())
 }
 
 /// Asks the nodes for their witnesses, and reads those. `old` are the files of a lost region.
@@ -47,7 +81,9 @@ pub(super) fn gather(
         match fleet.remotes.iter_mut().find(|it| it.name == node.name && node.status.is_some()) {
             Some(remote) => match ask(remote, &mut evidence, &mut settled) {
                 Ok(()) => {}
-                Err(error) if is_unknown_request(&error) => evidence.older_nodes.push(node.name.clone()),
+                Err(error) if has_code(&error, ErrorCode::Unsupported) => {
+                    evidence.older_nodes.push(node.name.clone())
+                }
                 Err(error) => return Err(FleetError::call(remote, error).into()),
             },
             None => silent.push(&node.name),
