@@ -212,6 +212,14 @@ impl Stopped {
         self.replica.observe().commit
     }
 
+    /// A lower bound on the ops after `op` that the file knows of, but could not execute because an entry is missing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unexecuted_after(&self, op: u64) -> u64 {
+        let head = self.view().op.max(self.superblock.suffix_head());
+        head.saturating_sub(self.executed().max(op))
+    }
+
     /// The log entries above the checkpoint in ascending order, as (header, digest, is intact).
     pub fn log(&self) -> impl Iterator<Item = (EntryHeader, Digest, bool)> + '_ {
         self.replica.log_above(self.superblock.checkpoint.op())

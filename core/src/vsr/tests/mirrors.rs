@@ -343,6 +343,17 @@ fn the_commit_of_a_later_view_does_not_prove_the_entries_before_a_gap() {
     assert_eq!((survivor.head, survivor.committed), (23, 23 - u64::from(config(0).pipeline)));
 }
 
+#[test]
+fn the_ops_from_a_gap_on_count_as_unexecuted() {
+    let unexecuted = |mut file: File, after| {
+        let read = &mut |offset, into: &mut [u8]| file.read(offset, into).is_ok();
+        crate::offline::Stopped::read_survivor(None, read).unwrap().unexecuted_after(after)
+    };
+    assert_eq!(unexecuted(with_gap(0), 20), LAST - 23);
+    assert_eq!(unexecuted(with_gap(0), LAST), 0);
+    assert_eq!(unexecuted(mirror(), 20), 0);
+}
+
 /// Kills a conversion of a mirror at each write, and repeats it.
 fn assert_no_old_superblock_remains(convert: &dyn Fn(&mut File) -> bool) {
     let original = mirror();

@@ -13,6 +13,7 @@ use tigerchat_core::fork::ForkError;
 use tigerchat_core::fork::reconcile::read_lost;
 use tigerchat_core::offline::Stopped;
 use tigerchat_core::shard::lineage::ForkPoint;
+use tigerchat_core::shard::map::SYSTEM;
 use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::chat::{Key, MessageEvent, USER_NAME_MAX};
 use tigerchat_runtime::disk::{self, DirectReader};
@@ -180,6 +181,20 @@ pub fn parse_change(line: &Value) -> Option<LostChange> {
     })
 }
 
+fn report_of_gap(ops: u64) -> LostChange {
+    LostChange {
+        kind: LostKind::Other,
+        tenant: SYSTEM,
+        room: String::new(),
+        user: "ops after a gap in an old file, with any erasures and bans in them".into(),
+        epoch: 0,
+        number: ops,
+        time: 0,
+        id: None,
+        key: None,
+    }
+}
+
 /// Sends what a file has beyond a fork. Returns its last op.
 pub(crate) fn export(
     config: &Config,
@@ -193,7 +208,13 @@ pub(crate) fn export(
     let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
     let stopped = Stopped::read_survivor(sealing.clone(), &mut read).in_file(path)?;
 
-    read_lost(&stopped, fork, sealing.as_deref(), &mut read, &mut Lines { content, send })
+    let mut lines = Lines { content, send };
+    let unread = stopped.unexecuted_after(fork.op);
+    if unread > 0 {
+        lines.change(report_of_gap(unread));
+    }
+
+    read_lost(&stopped, fork, sealing.as_deref(), &mut read, &mut lines)
         .map_err(HistoryError::from)
         .in_file(path)?;
     Ok(stopped.executed())
