@@ -26,7 +26,15 @@ impl Room {
         let may_be_unreported = seq < self.first || self.is_deleted;
         let fits = |stored: &String| stored == body || stored.is_empty() || body.is_empty();
         let Some(stored) = self.bodies.get(&seq) else { return may_be_unreported };
-        stored.iter().any(fits) || (is_forked && may_be_unreported)
+        if stored.iter().any(fits) {
+            return true;
+        }
+
+        let is_excused = is_forked && may_be_unreported;
+        if is_excused {
+            crate::exceptions::note("unreported-entry-of-fork");
+        }
+        is_excused
     }
 
     pub(super) fn find(&self, body: &str) -> Option<u64> {
