@@ -102,6 +102,9 @@ pub(crate) fn remove_shard(fleet: &mut Fleet, shard: u32) -> Result<(), FleetErr
         "shard {shard} {}",
         if is_new { "is removed, and its nodes delete its files" } else { "was removed already" }
     );
+    if fleet.directory().doubtful_tenant_ids().is_some() {
+        println!("files that a lost history may have used are set aside instead: see `tigerctl status`");
+    }
     Ok(())
 }
 
