@@ -7,6 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::codec::fields;
+use super::observed::Observed;
 use super::recovery::{ACCEPTED_OLDER, PROMOTED, Recovery};
 use super::state::{Change, Directory, NodeId, NodeState, Placed};
 use crate::shard::fork_id::ForkRank;
@@ -89,6 +90,14 @@ impl Directory {
 
     pub(super) fn is_foreign(&self, beginning: u64) -> bool {
         beginning != 0 && ![0, beginning].contains(&self.continuity.beginning)
+    }
+
+    /// Whether a node may still have a [`Change::Begun`] that a recovery has lost. With a second id, that node would take
+    /// this copy for another cluster's, and never learn of the recovery.
+    pub(super) fn may_have_unseen_beginning(&self, observed: &Observed) -> bool {
+        let follows = |node| observed.live(node).is_some_and(|it| it.report.version == self.version);
+        self.may_have_lost_changes()
+            && self.nodes.values().any(|node| node.state != NodeState::Removed && !follows(node.id))
     }
 
     /// The forks that clients must notice.
@@ -332,7 +341,7 @@ impl Directory {
 mod tests {
     use super::*;
     use crate::directory::testing::{cluster, founding, recover};
-    use crate::directory::{DirectoryLog, ForkSource, Observed, RecoveryPlanner, SplitChange};
+    use crate::directory::{DirectoryLog, ForkSource, RecoveryPlanner, SplitChange};
     use crate::shard::lineage::Survivor;
     use crate::types::{ClusterId, TenantId};
 

@@ -227,7 +227,7 @@ impl Agent {
     /// The coordinator's next record of a beginning.
     pub(super) fn record_beginning(&self, observed: &Observed) -> Option<Step> {
         let directory = Some(self.directory()).filter(|directory| directory.is_extended())?;
-        if directory.continuity.beginning == 0 {
+        if directory.continuity.beginning == 0 && !directory.may_have_unseen_beginning(observed) {
             let change = Change::Begun { id: (self.gossip.incarnation & NUMBER_MAX).max(1) };
             return Some(Step {
                 action: Action::Change(change),
@@ -304,6 +304,24 @@ mod tests {
     /// Lets two agents gossip. Returns the number of their warnings.
     fn meet(one: &mut Agent, other: &mut Agent) -> usize {
         (0..4).map(|_| deliver(one, other) + deliver(other, one)).sum()
+    }
+
+    #[test]
+    fn a_recovered_directory_names_its_beginning_only_when_no_node_can_have_another_name() {
+        let recovered = agent(0, directory_recovery(1));
+        let names_beginning = |observed: &Observed| {
+            let step = recovered.record_beginning(observed);
+            matches!(step, Some(Step { action: Action::Change(Change::Begun { .. }), .. }))
+        };
+
+        let (_, mut observed) = cluster(&["", "", ""], 1);
+        assert!(!names_beginning(&observed));
+
+        observed.nodes.values_mut().for_each(|node| node.report.version = recovered.directory().version);
+        assert!(names_beginning(&observed));
+
+        observed.nodes.get_mut(&NodeId(2)).unwrap().up_for = None;
+        assert!(!names_beginning(&observed));
     }
 
     #[test]
