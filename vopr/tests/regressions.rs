@@ -42,6 +42,8 @@ fn cluster_seeds_that_once_failed_pass() {
         (589_891_445_975, "a repair goes to the node that an unfinished move leaves"),
         (26, "an edge drains before a client has logged in"),
         (119, "the login of a terminal is refused for a while"),
+        (705, "a recovery loses the id of the directory's beginning"),
+        (1_000, "a lost block is repeated without the name of its connected blocker"),
         (180_002_017_505, "half a frame of one probe arrives during the next"),
         (180_005_003_800, "a mirror's request for blocks is replayed"),
         (180_011_016_195, "a shard's first mirror falls behind before the others are placed"),

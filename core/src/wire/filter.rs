@@ -68,7 +68,7 @@ pub(crate) fn is_bitmap(bytes: &[u8]) -> bool {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EventKeys {
     pub(crate) size: usize,
-    /// `None` for the rare events that every edge gets: revocations and deletions.
+    /// `None` for the rare events that every edge gets: revocations, deletions, and repaired blocks without a user's name.
     keys: Option<[FilterKey; 4]>,
 }
 
@@ -92,7 +92,10 @@ fn keys_of(event: &[u8]) -> Option<[FilterKey; 4]> {
     let (room, all) = (FilterKey::of(1, tenant, fields.short().ok()?), FilterKey::tenant(tenant));
     match kind {
         DELETED | REVOKED => None,
-        PERSON => Some([FilterKey::of(2, tenant, fields.short().ok()?); 4]),
+        PERSON => {
+            let user = fields.short().ok().filter(|user| !user.is_empty())?;
+            Some([FilterKey::of(2, tenant, user); 4])
+        }
         MEMBER => Some([room, all, FilterKey::of(2, tenant, fields.short().ok()?), FilterKey::MEMBERS]),
         _ => Some([room, all, room, all]),
     }

@@ -150,10 +150,11 @@ impl Chat {
         if version.is_some() {
             // An edge that misses the event finds the version with the user's memberships.
             self.add_to_note(Note::Roles, 0);
-        }
-        if version.is_some() && !blocker.name.is_empty() {
+
+            let label = blocker.name.is_empty().then(|| PersonEvent::blocker_label(blocker.id));
+            let room = label.as_deref().unwrap_or_default();
             let news = News::Blocks(counts.version);
-            PersonEvent { tenant, room: "", user: blocker.name, news }.encode(feed).expect(NEVER_FULL);
+            PersonEvent { tenant, room, user: blocker.name, news }.encode(feed).expect(NEVER_FULL);
         }
 
         for id in self.pair_rooms(blocker, user).into_iter().flatten() {

@@ -23,7 +23,7 @@ use crate::edge::upstream::{Answer, Interest, NewRead, Purpose, Question, Upstre
 use crate::io::Transport;
 use crate::types::{ConnectionId, Instant, TenantId};
 use crate::wire::filter::FilterKey;
-use crate::wire::people::{Badge, News, PersonEvent, Personal};
+use crate::wire::people::{Badge, News, PersonEvent, PersonId, Personal, person_id};
 use crate::wire::rooms::{Asker, Membership, Role, RoomQuery, ShardEvent, fingerprint};
 
 /// The least time between two rounds of pushes, and the pause that each push adds.
@@ -62,6 +62,8 @@ struct Inbox {
     rooms: BTreeMap<Name, Own>,
     /// The version of the user's blocks.
     blocks: u64,
+    /// The hash of the user's name, once a search has needed it.
+    person: Option<PersonId>,
     /// The client may have listed its rooms, so loading also pushes those without unread messages.
     is_known: bool,
     /// The op from which `rooms` is complete.
@@ -118,6 +120,14 @@ impl Tenant {
     #[inline(never)]
     fn own_until(&mut self, user: &str, room: &str, op: u64) -> Option<&mut Own> {
         self.users.get_mut(user)?.rooms.get_mut(room).filter(|own| own.op <= op)
+    }
+
+    /// The name of the connected user who has this id.
+    fn find_person(&mut self, tenant: TenantId, wanted: PersonId) -> Option<Name> {
+        self.users.iter_mut().find_map(|(name, inbox)| {
+            let person = *inbox.person.get_or_insert_with(|| person_id(tenant, name));
+            (person == wanted).then(|| name.clone())
+        })
     }
 
     fn put_blocks(&mut self, user: &str, version: u64, owed: &mut BTreeMap<ConnectionId, BTreeSet<Name>>) {
@@ -268,13 +278,13 @@ impl Inboxes {
     }
 
     #[cold]
-    pub(crate) fn apply_personal(
-        &mut self,
-        PersonEvent { tenant, room, user, news }: PersonEvent<'_>,
-        op: u64,
-    ) {
+    pub(crate) fn apply_personal(&mut self, event: PersonEvent<'_>, op: u64) {
         self.floor = op;
-        let Some(tenant) = self.tenants.get_mut(&tenant) else { return };
+        let Some(tenant) = self.tenants.get_mut(&event.tenant) else { return };
+        let blocker = event.unnamed_blocker().and_then(|id| tenant.find_person(event.tenant, id));
+        let PersonEvent { room, user, news, .. } = event;
+        let user = blocker.as_deref().unwrap_or(user);
+
         let before = tenant.shown(user, room);
         match (news, tenant.own_until(user, room, op).map(|own| &mut **own.personal.get_or_insert_default()))
         {
@@ -569,6 +579,20 @@ fn subject(query: &[u8]) -> (TenantId, &str, u32) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_change_of_blocks_without_a_name_is_pushed_only_to_the_blocker() {
+        let id = TenantId(1);
+        let mut tenant = Tenant::default();
+        tenant.users.entry("ada".into()).or_default().connections.push(ConnectionId(1));
+        tenant.users.entry("bob".into()).or_default().connections.push(ConnectionId(2));
+        let mut inboxes = Inboxes::default();
+        inboxes.tenants.insert(id, tenant);
+
+        let label = PersonEvent::blocker_label(person_id(id, "bob"));
+        inboxes.apply_personal(PersonEvent { tenant: id, room: &label, user: "", news: News::Blocks(1) }, 7);
+        assert_eq!(inboxes.owed, BTreeMap::from([(ConnectionId(2), BTreeSet::from([Name::default()]))]));
+    }
 
     #[test]
     fn a_moved_room_is_not_pushed_before_the_new_shard_has_given_its_state() {

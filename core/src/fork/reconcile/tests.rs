@@ -13,8 +13,10 @@ use crate::shard::limits::Limits;
 use crate::shard::lineage::{ForkPlan, Survivor};
 use crate::shard::map::SYSTEM;
 use crate::wire::chat::{Command, Erase, JSON, KIND_MESSAGE, Key, MessageEvent, Outcome, Publish};
+use crate::wire::filter::EventKeys;
 use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
 use crate::wire::people::repair::{ROWS_MAX, UserRow, UserTable, admin_command, member_body};
+use crate::wire::people::{PersonEvent, person_id};
 use crate::wire::retention::Retain;
 use crate::wire::rooms::{Change, KIND_MEMBER, MemberList, RoomKind, Settings, Subject, encode_erasure};
 
@@ -34,12 +36,15 @@ struct Shard {
     chat: Chat,
     disk: Disk,
     op: u64,
+    /// The events of the last command.
+    feed: Vec<u8>,
 }
 
 impl Shard {
     /// A shard on which zed is in the room `old`, and has a message, a block and a device.
     fn new(release: u32) -> Self {
-        let mut shard = Self { chat: Chat::new(Limits::tiny(), &LAYOUT), disk: Disk::default(), op: 0 };
+        let mut shard =
+            Self { chat: Chat::new(Limits::tiny(), &LAYOUT), disk: Disk::default(), op: 0, feed: Vec::new() };
         shard.chat.set_release(release);
         shard.be_active("old");
         shard
@@ -54,7 +59,8 @@ impl Shard {
         self.chat.set_time(at.time, None);
 
         let mut reply = Vec::new();
-        self.chat.apply(at, 1, command, &mut reply, &mut Vec::new());
+        self.feed.clear();
+        self.chat.apply(at, 1, command, &mut reply, &mut self.feed);
         assert_eq!(Outcome::decode(&mut Reader::new(&reply)).unwrap().error, None);
     }
 
@@ -353,6 +359,18 @@ fn a_lost_block_is_found_on_a_shard_that_has_none_of_its_tenants_rooms() {
         old.act(Action::Person(blocker, PersonChange::Block { user: "eve", is_on: true, stamp: 0 }));
     });
     assert!(witness.changes.iter().any(|it| it.kind == LostKind::Block && it.tenant == blocker.tenant));
+}
+
+#[test]
+fn a_block_that_is_repeated_without_the_blockers_name_is_announced_to_every_edge() {
+    let mut shard = Shard::new(4);
+    let person = person_id(TENANT, ZED.user);
+    let row = UserRow { person, name: "eve".into(), time: time_of(1), flag: true };
+    shard.execute(&row.as_block(true).command(Subject { user: "", ..ZED }));
+
+    let event = PersonEvent::decode(&mut Reader::new(&shard.feed)).unwrap();
+    assert_eq!(event.unnamed_blocker(), Some(person));
+    assert!(EventKeys::all(&shard.feed).all(|keys| keys.passes(&[0])));
 }
 
 #[test]

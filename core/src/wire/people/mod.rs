@@ -8,6 +8,8 @@ pub(crate) mod repair;
 
 pub(crate) use tigerchat_protocol::names::REPORTS;
 
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 pub use self::command::PersonChange;
@@ -126,11 +128,24 @@ pub(crate) enum News {
         seq: u64,
         is_on: bool,
     },
-    /// The user's list of blocks has this version. The room is empty.
+    /// The user's list of blocks has this version. The room is empty, unless the blocker is
+    /// [unnamed](PersonEvent::unnamed_blocker).
     Blocks(u64),
 }
 
 impl<'a> PersonEvent<'a> {
+    /// What stands in `room` if a repair knows only the blocker's id. `user` is then empty, and every edge gets the event.
+    /// An edge of version 0.1.2 ignores this form, whereas a new kind would make it drop the op's other events.
+    pub(crate) fn blocker_label(id: PersonId) -> String {
+        format!("{:032x}", u128::from_be_bytes(id))
+    }
+
+    /// The id of an event that has a [label](Self::blocker_label) and no user.
+    pub(crate) fn unnamed_blocker(&self) -> Option<PersonId> {
+        let label = self.user.is_empty().then_some(self.room)?;
+        u128::from_str_radix(label, 16).ok().map(u128::to_be_bytes)
+    }
+
     #[inline(never)]
     pub(crate) fn encode(&self, feed: &mut Vec<u8>) -> Result<(), Full> {
         let mut out = alloc::vec![PERSON];
