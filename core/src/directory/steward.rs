@@ -472,7 +472,7 @@ fn system_entry(room: &str) -> Publish<'_> {
 }
 
 /// Encodes the creation of a system room that neither retention nor a command can remove.
-fn create(room: &str, title: Option<&str>, commands: &mut Vec<u8>) {
+pub(super) fn create(room: &str, title: Option<&str>, commands: &mut Vec<u8>) {
     let settings = Settings { title, is_immutable: true, ..Settings::default() };
     let change = RoomChange::Create { kind: RoomKind::Open, settings, members: MemberList::default() };
     encode(Action::Entry(system_entry(room), change), commands);

@@ -65,13 +65,16 @@ pub(in crate::directory) fn missing_range(
     shard: ShardId,
     chat: &Chat,
 ) -> Option<RangeRoom> {
-    splits_to_repeat(directory, shard).next()?;
+    let first = splits_to_repeat(directory, shard).next()?;
     if !chat.has_ranges() {
         return Some(RangeRoom { name: RANGES_ROOM.into(), title: None });
     }
 
-    let mut tenants =
-        splits_to_repeat(directory, shard).map(|it| it.tenant).take(1).chain(chat.tenants_without_range());
+    // The split that has made this shard empties the ranges of all other tenants, so those of later splits follow it. A
+    // tenant that has left needs a range too, or an edge that has missed its split would get empty lists.
+    let is_first_pending = chat.holding(first.tenant).is_some_and(|it| it.split < first.to.0);
+    let later = splits_to_repeat(directory, shard).filter(|_| !is_first_pending).map(|it| it.tenant);
+    let mut tenants = [first.tenant].into_iter().chain(chat.tenants_without_range()).chain(later);
     let tenant = tenants.find(|it| chat.holding(*it).is_none() && directory.tenant(*it).is_some())?;
     let holding = Holding { buckets: directory.buckets_on(tenant, shard), split: 0, is_home: true };
     Some(RangeRoom { name: format!("{RANGES_ROOM}.{}", tenant.0), title: Some(holding.to_string()) })

@@ -1,10 +1,16 @@
 //! The limits of splits, and their restore.
 
 use super::*;
+use crate::chat::Chat;
+use crate::chat::tests::LAYOUT;
+use crate::chat::tests::disk::Disk;
 use crate::directory::observed::unfit;
-use crate::directory::testing::{cluster, founding};
+use crate::directory::steward::create;
+use crate::directory::testing::{cluster, founding, recover};
 use crate::directory::{Change, Observed, ReplicaReport, Request};
 use crate::errors::ErrorCode;
+use crate::machine::{At, Machine as _};
+use crate::shard::limits::Limits;
 
 const TENANT: TenantId = TenantId(1);
 
@@ -22,8 +28,16 @@ fn one_shard() -> (Directory, Observed) {
     (directory, observed)
 }
 
-fn split((directory, observed): &mut (Directory, Observed), part: SplitPart) -> Result<(), ErrorCode> {
-    let begin = Request::Split { tenant: TENANT, part, is_dedicated: false }
+fn split(state: &mut (Directory, Observed), part: SplitPart) -> Result<(), ErrorCode> {
+    split_tenant(state, TENANT, part)
+}
+
+fn split_tenant(
+    (directory, observed): &mut (Directory, Observed),
+    tenant: TenantId,
+    part: SplitPart,
+) -> Result<(), ErrorCode> {
+    let begin = Request::Split { tenant, part, is_dedicated: false }
         .resolve(directory, observed)
         .map_err(|it| it.code)?;
     directory.apply(&begin.unwrap()).unwrap();
@@ -78,4 +92,40 @@ fn a_split_needs_disk_space_for_each_copy() {
     let mut state = one_shard();
     state.1.barred.push(unfit(ShardId(1), NodeId(2)));
     assert_eq!(split(&mut state, SplitPart::Half(ShardId(1))), Err(ErrorCode::PlacementImpossible));
+}
+
+#[test]
+fn an_empty_shard_gets_a_range_for_each_tenant_that_has_left_it() {
+    let shard = ShardId(1);
+    let id = TenantId(2);
+    let mut state = one_shard();
+    let add = Change::AddTenant { id, name: "other".into(), shards: [shard].into(), is_dedicated: false };
+    for change in [add, Change::TenantReady { id }] {
+        state.0.apply(&change).unwrap();
+    }
+    split(&mut state, SplitPart::Half(shard)).unwrap();
+    split_tenant(&mut state, id, SplitPart::All(shard)).unwrap();
+    recover(&mut state.0, shard, 1);
+
+    let next_room = |first_holding: &str| {
+        let mut chat = Chat::new(Limits::tiny(), &LAYOUT);
+        let mut disk = Disk::default();
+        chat.set_release(4);
+        for (op, (room, title)) in
+            (2..).step_by(2).zip([("buckets", None), ("buckets.1", Some(first_holding))])
+        {
+            let mut command = Vec::new();
+            create(room, title, &mut command);
+
+            disk.flush(&mut chat, op - 1);
+            let at = At { op, index: 0, time: 1_800_000_000_000_000_000 + op };
+            chat.prefetch(at.time, &mut [&command[..]].into_iter(), &mut 0, &mut disk).unwrap();
+            chat.set_time(at.time, None);
+            chat.apply(at, 1, &command, &mut Vec::new(), &mut Vec::new());
+        }
+        missing_range(&state.0, shard, &chat).map(|room| room.name)
+    };
+
+    assert_eq!(next_room("0-2047 0 1"), None, "the first split is repeated first");
+    assert_eq!(next_room("0-2047 2 1").as_deref(), Some("buckets.2"));
 }
