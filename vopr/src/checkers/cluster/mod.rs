@@ -70,8 +70,8 @@ impl Run {
         let Some(shards) = self.first_shards.get(&tenant) else {
             return Vec::from_iter((!self.directory.is_complete).then_some(ShardId(1)));
         };
-        let (hash, count) = (Sha256::digest(room), shards.len());
-        let bucket = usize::from(hash[0]) << 4 | usize::from(hash[1]) >> 4;
+        let count = shards.len();
+        let bucket = bucket_of(room);
         let mut owners = Vec::from_iter(
             (0..count).find(|index| bucket < (index + 1) * BUCKETS / count).map(|index| shards[index]),
         );
@@ -87,6 +87,11 @@ impl Run {
     fn owner(&self, tenant: TenantId, room: &str) -> Option<ShardId> {
         self.owners(tenant, room).pop()
     }
+}
+
+fn bucket_of(room: &str) -> usize {
+    let hash = Sha256::digest(room);
+    usize::from(hash[0]) << 4 | usize::from(hash[1]) >> 4
 }
 
 pub(super) fn require(holds: bool, violation: impl FnOnce() -> String) -> Result<(), String> {

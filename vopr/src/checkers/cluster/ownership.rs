@@ -1,18 +1,33 @@
 //! The `cluster-ownership` checker (I59): only the shard that has a room's bucket creates or extends it, and every cached
 //! log of the directory is a prefix of the longest with the same last recovery and as many compactions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use io_sim::cluster::record::{ClientEvent, Record};
 use tigerchat_core::directory::{DirectoryLog, SplitStage};
 use tigerchat_core::types::{ClusterId, ShardId, TenantId};
 
-use super::{Checker, DIRECTORY, Run, require};
+use super::{Checker, DIRECTORY, Run, bucket_of, require};
 
 #[derive(Debug, Default)]
 pub(super) struct Ownership {
     rooms: BTreeMap<(TenantId, String), ShardId>,
     longest: BTreeMap<(Option<ClusterId>, u64), Vec<u8>>,
+    /// The new shards of the splits that any version of the directory has let serve.
+    serving: BTreeSet<ShardId>,
+}
+
+impl Ownership {
+    /// Whether the open split has given a room to this shard, in a change that a fork of the directory has lost. Edges on
+    /// the lost side still follow that change.
+    fn has_moved_unseen(&self, run: &Run, tenant: TenantId, room: &str, shard: ShardId) -> bool {
+        run.directory.open_split().map(|it| it.split).is_some_and(|split| {
+            (split.tenant, split.to) == (tenant, shard)
+                && self.serving.contains(&shard)
+                && run.owner(tenant, room) == Some(split.from)
+                && (split.span.0..=split.span.1).contains(&(bucket_of(room) as u16))
+        })
+    }
 }
 
 fn check_owner(run: &Run, tenant: TenantId, room: &str, shard: ShardId) -> Result<(), String> {
@@ -38,6 +53,10 @@ impl Checker for Ownership {
     }
 
     fn check(&mut self, run: &Run, record: &Record) -> Result<(), String> {
+        if let Record::Directory(directory) = record {
+            self.serving.extend(directory.splits().iter().map(|it| it.to));
+        }
+
         // A fork of the directory can lose the change that let a split's new shard serve, which is then made again.
         if let Record::Directory(directory) = record
             && run.forks.of_directory > 0
@@ -47,6 +66,9 @@ impl Checker for Ownership {
         }
 
         match record {
+            Record::Room { shard, tenant, room } if self.has_moved_unseen(run, *tenant, room, *shard) => {
+                Ok(())
+            }
             Record::Room { shard, tenant, room } => {
                 self.rooms.insert((*tenant, room.clone()), *shard);
                 check_owner(run, *tenant, room, *shard)
@@ -56,7 +78,9 @@ impl Checker for Ownership {
                 .rooms
                 .iter()
                 .try_for_each(|((tenant, room), shard)| check_any_owner(run, *tenant, room, *shard)),
-            Record::Client(user, ClientEvent::Received { room, shard, .. }) => {
+            Record::Client(user, ClientEvent::Received { room, shard, .. })
+                if !self.has_moved_unseen(run, user.tenant, room, *shard) =>
+            {
                 check_any_owner(run, user.tenant, room, *shard)
             }
             // Each machine stores the same log, which is slow to decode.
