@@ -22,7 +22,7 @@ pub(super) fn check(end: &End<'_>) -> Verdict<[u64; 2]> {
     for (at, (draft, copies)) in ledger.drafts.iter().zip(&end.copies).enumerate() {
         let describe = |what: &str| format!("draft {at} {what}: {draft:?}, {copies:?}");
         let is_once = copies.entries.len() <= 1 && copies.visible_events() <= 1;
-        end.excuse(require(NAME, is_once, || describe("has arrived twice")), || end.undone_expiry(at))?;
+        end.excuse(require(NAME, is_once, || describe("has arrived twice")), || end.repetition(at))?;
 
         let is_deleted = end.run.links[draft.room] == LinkState::Deleted;
         if draft.is_edit || !draft.is_linked || is_deleted {
@@ -84,6 +84,10 @@ fn check_order(end: &End<'_>, room: usize) -> Verdict {
         let draft = &end.run.ledger.drafts[at];
         let entry = end.copies[at].entries.first().filter(|_| draft.room == room && !draft.is_edit);
         let Some(seq) = entry.map(|it| number(&it.1["seq"])) else { continue };
+        if end.shows_lost_attempt(at, event) {
+            continue;
+        }
+
         let before = std::mem::replace(&mut last[usize::from(draft.is_from_matrix)], seq);
         let verdict = require(NAME, before <= seq, || {
             format!("entry {seq} follows entry {before} in Matrix: {event:?}")

@@ -4,6 +4,7 @@ use io_sim::application::number;
 use serde_json::Value;
 
 use super::{End, Verdict};
+use crate::homeserver::rooms::Event;
 use crate::writes::Write;
 
 impl End<'_> {
@@ -57,6 +58,27 @@ impl End<'_> {
             .of_room(draft.room)
             .filter(|it| !self.is_kept(it.room, it.forks, &it.result));
         lost.any(|it| self.concerns(it, at)).then_some("matrix-entry-lost").or_else(|| self.undone_expiry(at))
+    }
+
+    /// Whether an event shows an entry that a fork has lost, while it has kept another attempt of the same write.
+    pub(super) fn shows_lost_attempt(&self, at: usize, event: &Event) -> bool {
+        let draft = &self.run.ledger.drafts[at];
+        let [(_, kept, _)] = self.copies[at].entries[..] else { return false };
+        let is_other_entry = number(&event.content["tigerchat.entry"]["seq"]) != number(&kept["seq"])
+            || event.time.is_some_and(|ms| ms != number(&kept["time"]) / 1_000_000);
+
+        let mut writes = self.run.ledger.writes.of_room(draft.room);
+        !draft.is_from_matrix
+            && is_other_entry
+            && writes.any(|it| it.draft == Some(at) && !self.is_kept(it.room, it.forks, &it.result))
+    }
+
+    /// Why a draft may be in Matrix twice.
+    pub(super) fn repetition(&self, at: usize) -> Option<&'static str> {
+        let copies = &self.copies[at];
+        let lost = copies.events.iter().filter(|it| it.is_visible() && self.shows_lost_attempt(at, it));
+        let has_one_of_each = lost.count() == 1 && copies.visible_events() == 2;
+        has_one_of_each.then_some("matrix-entry-lost").or_else(|| self.undone_expiry(at))
     }
 
     /// The bridge forgets an entry that has expired, and takes it for a new one if a fork brings it back.
