@@ -56,6 +56,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_022_004_005, "a shard restarts empty after a second tenant has left it"),
         (180_022_004_130, "the lost region uses a split's new shard before the promoted directory does"),
         (180_022_003_680, "a fork keeps a write's first attempt, and Matrix has its lost retry"),
+        (180_022_005_270, "an unused shard with mirrors begins again while its volumes are missing"),
         (180_019_010_065, "the operator repeats a change in the round of a report"),
         (180_022_000_965, "a room's newest entry expires between two signatures of its receipt"),
         (180_020_002_045, "a recovery keeps a new device that the lost replicas never had"),

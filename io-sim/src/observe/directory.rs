@@ -119,7 +119,8 @@ impl Seen {
 
 impl World<'_> {
     pub(crate) fn record_replica(&mut self, place: Place) {
-        if self.cluster.setup.standby_nodes > 0 && self.shard_at(place).0 > 0 {
+        // Mirrors must stay with the shard's first history, so the entries of a second one do not count as committed.
+        if self.cluster.setup.standby_nodes > 0 && self.shard_at(place).0 > 0 && !self.is_refounded(place) {
             self.record_copy(place);
         }
         // The checkers of the cluster compare these records with the newest directory.

@@ -123,6 +123,12 @@ impl World<'_> {
         self.history_at(place) == self.histories.current(self.shard_at(place))
     }
 
+    /// Whether a replica is on the history that an unused shard has begun while its volumes were missing.
+    pub(super) fn is_refounded(&self, place: Place) -> bool {
+        let index = self.history_at(place).number.checked_sub(1);
+        index.is_some_and(|it| self.histories.beginnings[it] == Beginning::Refounding)
+    }
+
     pub(crate) fn replicas_in(&self, history: History) -> impl Iterator<Item = Place> + Clone {
         self.replicas_of(history.shard).filter(move |place| self.history_at(*place) == history)
     }
