@@ -82,7 +82,7 @@ pub(super) fn gather(
             Some(remote) => match ask(remote, &mut evidence, &mut settled) {
                 Ok(()) => {}
                 Err(error) if has_code(&error, ErrorCode::Unsupported) => {
-                    evidence.older_nodes.push(node.name.clone())
+                    evidence.older_nodes.push(node.name.clone());
                 }
                 Err(error) => return Err(FleetError::call(remote, error).into()),
             },
