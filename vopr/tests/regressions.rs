@@ -61,6 +61,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_022_000_965, "a room's newest entry expires between two signatures of its receipt"),
         (180_020_002_045, "a recovery keeps a new device that the lost replicas never had"),
         (180_022_001_775, "two old files of a shard show the same lost erasure"),
+        (180_022_003_380, "a client erases an entry between the plan and its step"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }
