@@ -51,10 +51,9 @@ impl Room {
         self.awaited = Some(self.attached_peers().cloned().collect());
     }
 
-    /// No peer can have an erasure for an immutable room.
     pub(crate) fn withholds_text(&self) -> bool {
         let is_awaited = |peer| self.awaited.as_ref().is_some_and(|awaited| awaited.contains::<String>(peer));
-        !self.settings.is_immutable && self.attached_peers().any(is_awaited)
+        self.attached_peers().any(is_awaited)
     }
 
     pub(crate) fn shown_title(&self) -> &str {
@@ -107,10 +106,16 @@ pub(crate) fn check_peer_releases(room: &Room, call: &Call, setup: &Setup, refus
 
 /// Returns whether an update names a region that the room lacked.
 pub(crate) fn add_regions(room: &mut Room, call: &Call) -> bool {
+    let is_waiting = room.withholds_text();
     let Some(Regions { own, peers }) = &mut room.regions else { return false };
     let before = peers.len();
     peers.extend(call.names("regions").filter(|it| *it != own.as_str()).map(|it| (it.to_owned(), false)));
-    peers.len() > before
+    let has_grown = peers.len() > before;
+
+    if is_waiting {
+        room.await_peers();
+    }
+    has_grown
 }
 
 /// Returns whether the peer was still attached.

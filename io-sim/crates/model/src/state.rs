@@ -144,7 +144,7 @@ pub(crate) struct Room {
     pub(crate) creators: BTreeSet<String>,
     pub(crate) settings: Settings,
     pub(crate) regions: Option<Regions>,
-    /// The peers that were attached at the last fork, if the room was global then.
+    /// The peers that were attached at the last fork, or added during the wait, if the room was global then.
     pub(crate) awaited: Option<BTreeSet<String>>,
     pub(crate) users: BTreeMap<String, Standing>,
     pub(crate) entries: Vec<Rc<Entry>>,
