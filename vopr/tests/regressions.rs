@@ -63,6 +63,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_022_001_775, "two old files of a shard show the same lost erasure"),
         (180_022_003_380, "a client erases an entry between the plan and its step"),
         (180_022_007_120, "a global room that was created immutable waits for its peers after a promotion"),
+        (180_022_011_905, "both histories of a recovery create a room at the same op"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }

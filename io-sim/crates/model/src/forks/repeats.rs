@@ -75,7 +75,8 @@ pub(crate) fn check_cause(losses: &[Loss], call: &Call, result: &Value) -> Verdi
 impl Loss {
     /// Whether a command of the operator is about this scene.
     pub(crate) fn knows_subject(&self, call: &Call) -> bool {
-        self.kept().rooms.contains_key(call.room())
+        // Both histories may have executed a room's creation that was in flight, at the same op.
+        self.states.iter().any(|state| state.rooms.contains_key(call.room()))
             || (call.method == "revoke" && self.last().revoked.contains_key(call.text("user")))
     }
 
