@@ -134,6 +134,8 @@ pub struct Workload {
     /// What has happened since the round began, and when that was.
     seen: Vec<Seen>,
     began: u64,
+    /// When a shard last told an edge that its session had ended.
+    evicted_at: u64,
     last_id: u64,
     scene: u32,
     is_calm: bool,
@@ -196,6 +198,7 @@ impl Workload {
             steps,
             seen,
             began,
+            evicted_at: 0,
             last_id,
             scene,
             is_calm,
@@ -689,7 +692,8 @@ impl Workload {
         }
 
         let doubt = follows_unknown.then(|| (call.clone(), outcome.clone()));
-        let follows_unknown = follows_unknown || now.saturating_sub(self.began) >= RESEND;
+        let may_be_resent = self.evicted_at > self.began || now.saturating_sub(self.began) >= RESEND;
+        let follows_unknown = follows_unknown || may_be_resent;
         self.seen.push(Seen::Answered(call, Answer { outcome, follows_unknown }));
         if let Some((call, outcome)) = doubt {
             self.note_doubt(call, Some(&outcome), now);

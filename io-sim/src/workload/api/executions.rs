@@ -218,6 +218,11 @@ impl World<'_> {
             return;
         }
 
+        if acts.iter().any(|act| matches!(act, Act::Send { command: Command::Eviction, .. })) {
+            let now = wall(self.now).0;
+            self.api().workloads.iter_mut().for_each(|workload| workload.note_eviction(now));
+        }
+
         for act in acts {
             let Act::Send { to, command: command @ (Command::Request | Command::Reply), bytes } = act else {
                 continue;

@@ -112,6 +112,11 @@ impl Workload {
         self.setup.learns_executions = true;
     }
 
+    /// Reports that an edge has lost its session. It sends its unanswered writes again, whose replies may be duplicates.
+    pub fn note_eviction(&mut self, now: u64) {
+        self.evicted_at = now;
+    }
+
     /// Whether an edge may send a command for one of the calls.
     #[must_use]
     pub fn has_pending_writes(&self) -> bool {
