@@ -6,15 +6,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use io_sim::observe::history::Violation;
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::teams::TeamEvent;
+use io_sim::workload::notices::Notice;
 use tigerchat_core::wire::entry::Digest;
 
 use crate::checkers::{Checker, violated};
 
 const NAME: &str = "receipts";
 
-/// The chain values of entries, by room, epoch and sequence.
+/// What receipts are compared with.
 #[derive(Debug, Default)]
-pub struct Receipts(BTreeMap<(String, u64, u64), Digest>);
+pub struct Receipts {
+    /// The chain values of entries, by room, epoch and sequence.
+    chains: BTreeMap<(String, u64, u64), Digest>,
+    /// After a fork, a sequence can name an entry in each history. Only the model knows which one a receipt is from.
+    is_forked: bool,
+}
 
 impl Checker for Receipts {
     fn name(&self) -> &'static str {
@@ -35,9 +41,13 @@ impl Checker for Receipts {
                 }
                 ((room.clone(), *epoch, *seq), chain)
             }
+            ClientEvent::Notice(Notice::Forked(_)) => {
+                self.is_forked = true;
+                return Ok(());
+            }
             _ => return Ok(()),
         };
-        if self.0.entry(entry.clone()).or_insert(*chain) == chain {
+        if self.is_forked || self.chains.entry(entry.clone()).or_insert(*chain) == chain {
             return Ok(());
         }
         violated(NAME, format!("a receipt for entry {entry:?} has a chain value that the entry does not"))
