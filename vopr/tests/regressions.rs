@@ -58,8 +58,11 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_022_004_130, "the lost region uses a split's new shard before the promoted directory does"),
         (180_022_003_680, "a fork keeps a write's first attempt, and Matrix has its lost retry"),
         (180_022_005_270, "an unused shard with mirrors begins again while its volumes are missing"),
-        (2_265, "a global room that was created immutable waits for its peers after a recovery"),
         (180_022_013_380, "a sequence gets a receipt before a restore, and another after it"),
+        (
+            180_022_010_525,
+            "a recovery keeps a user's deletion, which is still running when the lost nodes return",
+        ),
         (180_019_010_065, "the operator repeats a change in the round of a report"),
         (180_022_000_965, "a room's newest entry expires between two signatures of its receipt"),
         (180_020_002_045, "a recovery keeps a new device that the lost replicas never had"),

@@ -111,6 +111,15 @@ impl ModeratedRoom {
         is_erased
     }
 
+    /// `None` if the tenant's first shard cannot be read.
+    fn is_being_erased(self, console: &Console<'_, '_>, user: &str) -> Option<bool> {
+        let world = &*console.world;
+        let home = *world.cluster.seen.directory.tenant(self.tenant)?.shards.first()?;
+        let replicas = world.current_replicas(home).filter_map(|place| world.replica(place));
+        let furthest = replicas.max_by_key(|it| it.observe().commit)?;
+        furthest.machine().is_erasing_user(self.tenant, user, &mut world.blocks_of(home))
+    }
+
     fn change_member(
         self,
         console: &mut Console<'_, '_>,
@@ -295,6 +304,11 @@ impl Moderation {
         self.room.await_primary(console)?;
         self.room.is_erased(console, &self.farewell)?;
         for author in [&self.farewell.author, &self.spam.author] {
+            // The fork may have kept the deletion. A backend must not act as its user until it is done.
+            if self.room.is_being_erased(console, author) == Some(true) {
+                continue;
+            }
+
             let Some(message) = self.room.publish(console, author) else { break };
             self.newer.push(message);
         }
