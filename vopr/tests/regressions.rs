@@ -20,6 +20,7 @@ fn runs_that_once_failed_pass() {
 #[test]
 fn swarm_seeds_that_once_failed_pass() {
     for (seed, cause) in [
+        (180_022_008_886, "a restarted replica becomes primary before it has measured any clock"),
         (180_022_009_936, "an edge loses its session, and resends a write within 30 ms"),
         (180_022_000_693, "an edge pushes a mention before it has asked for the shard's new release"),
         (179_920_001_028, "a page after the last expired entry"),

@@ -199,12 +199,18 @@ fn any_clock_reply_records_its_request_time_until_it_is_stale() {
 }
 
 #[test]
-fn only_the_first_entry_waits_for_the_clocks_of_others() {
-    let mut one = replica(0);
-    assert!(!one.time_is_known());
-    let first = EntryHeader { timestamp: 1.into(), ..headers(&one, 1)[1] };
-    one.journal.append(first, first.digest());
-    assert!(one.time_is_known());
+fn only_a_first_or_stale_time_waits_for_the_clocks_of_others() {
+    for (age, is_known) in [(250_000_000, true), (250_000_001, false)] {
+        let mut one = replica(0);
+        assert!(!one.time_is_known());
+
+        let first = EntryHeader { timestamp: (one.now.wall.0 - age).into(), ..headers(&one, 1)[1] };
+        one.journal.append(first, first.digest());
+        assert_eq!(one.time_is_known(), is_known);
+
+        sample_clock(&mut one, IDS[1], Duration::ZERO);
+        assert!(one.time_is_known());
+    }
 }
 
 #[test]

@@ -120,6 +120,13 @@ impl Clock {
         self.last = Some(LastTimestamp { timestamp, seen_at: now });
     }
 
+    /// The last timestamp plus the time since then, or `stored` if this process has seen no new entry.
+    fn continued(&self, stored: u64, now: Instant) -> u64 {
+        let Some(last) = self.last else { return stored };
+        let elapsed = u64::try_from(now.since(last.seen_at).as_nanos()).unwrap_or(u64::MAX);
+        last.timestamp.saturating_add(elapsed)
+    }
+
     /// Records that a peer's clock showed `wall` between `asked` and `now`.
     fn sample(&mut self, peer: ReplicaId, wall: u64, asked: Instant, now: Instant) {
         let Some(wall) = i64::try_from(wall).ok().filter(|wall| *wall > 0) else { return };
@@ -218,10 +225,15 @@ impl<M: Machine> Replica<M> {
     }
 
     /// The first entry waits for the clocks of a replication quorum, so one bad clock cannot skew all later
-    /// entries.
+    /// entries. So does an entry whose time would be stale, as after a restart: a revocation would miss the newest tokens.
     pub(in crate::vsr) fn time_is_known(&self) -> bool {
-        let dated = self.journal.header(self.journal.head).is_some_and(|head| head.timestamp.get() > 0);
-        (dated || self.clock.earliest(self.now, self.clocks_needed()).is_some()) && !self.awaits_clock_check()
+        let head = self.journal.header(self.journal.head).filter(|head| head.timestamp.get() > 0);
+        let is_current = head.is_some_and(|head| {
+            let continued = self.clock.continued(head.shard_time(), self.now.mono);
+            self.now.wall.0 <= continued.saturating_add_signed(TOLERANCE)
+        });
+        (is_current || self.clock.earliest(self.now, self.clocks_needed()).is_some())
+            && !self.awaits_clock_check()
     }
 
     /// The timestamp of the next entry, at least `earliest`.
@@ -231,11 +243,8 @@ impl<M: Machine> Replica<M> {
         let time = if let Some(agreed) = self.clock.agreed(now, quorum) {
             now.wall.0.clamp(wall_at(agreed.low, now.mono), wall_at(agreed.high, now.mono))
         } else {
-            let last =
-                *self.clock.last.get_or_insert(LastTimestamp { timestamp: earliest, seen_at: now.mono });
-            let elapsed = u64::try_from(now.mono.since(last.seen_at).as_nanos()).unwrap_or(u64::MAX);
             let others = self.clock.earliest(now, self.clocks_needed()).unwrap_or(0);
-            last.timestamp.saturating_add(elapsed).max(others)
+            self.clock.continued(earliest, now.mono).max(others)
         };
 
         let time = self.clock.near_own(time, now);
