@@ -33,6 +33,8 @@ pub(crate) struct Writes {
     pub(crate) gaps: [Vec<Range<u64>>; 3],
     /// By room, the highest first entry that the bridge had been told of at the last fork.
     pub(crate) first_at_fork: [u64; 3],
+    /// By room, the first entry when the bridge first read it after the last fork.
+    pub(crate) first_after_fork: [Option<u64>; 3],
     first: [u64; 3],
     /// By the number of forks and the key.
     all: BTreeMap<(usize, String), Write>,
@@ -54,6 +56,7 @@ impl Writes {
     pub(crate) fn on_fork(&mut self, now: u64) {
         self.forked_at.push(now);
         self.first_at_fork = self.first;
+        self.first_after_fork = [None; 3];
     }
 
     /// Takes any command, with its reply or with null.
@@ -84,6 +87,10 @@ impl Writes {
         let first = number(if is_gone { &reply["error"]["seq"] } else { &reply["history"]["first"] });
 
         self.first[room] = self.first[room].max(first);
+        if self.forks() > 0 && first > 0 {
+            self.first_after_fork[room].get_or_insert(first);
+        }
+
         // With a limit of one, it only looks an entry up. After a fork, that is also how it finds its position.
         if is_gone && (query["limit"] != 1 || self.forks() > 0) {
             self.gaps[room].push(number(&query["from"])..first);

@@ -94,7 +94,10 @@ impl End<'_> {
         let room = self.run.ledger.drafts[at].room;
         let writes = &self.run.ledger.writes;
         let has_expired = if let Some(seq) = self.seq_of(at) {
-            writes.gaps[room].iter().any(|it| it.contains(&seq))
+            // The bridge's position in the lost history may be beyond a new entry, so it never asks for that sequence.
+            let is_new = writes.of_room(room).any(|it| it.draft == Some(at) && it.forks == writes.forks());
+            let was_gone = writes.first_after_fork[room].is_some_and(|first| seq < first);
+            (is_new && was_gone) || writes.gaps[room].iter().any(|it| it.contains(&seq))
         } else {
             let log = &self.run.backend.logs[room];
             let has_gap = log.last_key_value().is_some_and(|(head, _)| (log.len() as u64) < *head);
