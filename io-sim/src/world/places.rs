@@ -198,8 +198,11 @@ impl World<'_> {
         if shards.len() < 2 {
             return SHARD;
         }
-        if self.random.chance(AT_KEY_SHARDS) {
-            shards.retain(|shard| [DIRECTORY, SHARD].contains(shard));
+
+        // The files of both may be missing.
+        let is_key = |shard: &ShardId| [DIRECTORY, SHARD].contains(shard);
+        if self.random.chance(AT_KEY_SHARDS) && shards.iter().any(is_key) {
+            shards.retain(is_key);
         }
         *self.random.pick(&shards)
     }
