@@ -43,7 +43,8 @@ struct Read {
     known_op: u64,
     /// The sender has yet to learn of release 3, so it knows no mention, block or inbox setting.
     is_early: bool,
-    /// The state behind each answer. It is unknown if the replica executed further ops in the same turn.
+    /// The state behind each answer. It is unknown if the replica executed further ops in the same turn,
+    /// or does not list blocks.
     states: Vec<Option<Audience>>,
 }
 
@@ -200,7 +201,9 @@ impl World<'_> {
             (Reader::new(&items), self.replica(place)?.machine().present(tenant, room));
         let listener = |MemberItem { user, role, read, .. }: MemberItem<'_>| {
             let (_, info) = self.ask_as(place, user, &|out| RoomQuery::Info { tenant, room }.encode(out))?;
-            let (_, blocks) = self.ask_as(place, user, &|out| encode_blocks_query(tenant, user, out))?;
+            let answer = self.ask_as(place, user, &|out| encode_blocks_query(tenant, user, out));
+            // While a split has frozen some of the tenant's rooms, blocks apply but cannot be listed.
+            let (_, blocks) = answer.filter(|(head, _)| head.error != Some(ErrorCode::Behind))?;
             let ((is_quiet, mentions), mut blocks) =
                 (decode_personal(&info).unwrap_or_default(), Reader::new(&blocks));
             Some(Listener {
