@@ -273,8 +273,8 @@ impl Rows {
     /// Ends the interval. History has completed the erasures up to the op `through`. Returns the op up to which both
     /// history and the rows have completed them.
     pub(super) fn freeze(&mut self, has_cuts: bool, through: u64) -> u64 {
-        let texts = &self.trees[TEXTS];
-        if !texts.is_stale && !texts.is_sweeping {
+        let (needs_sweep, is_sweeping) = self.text_sweep();
+        if !needs_sweep && !is_sweeping {
             self.swept_through = through;
         }
 

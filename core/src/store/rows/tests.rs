@@ -170,6 +170,18 @@ fn removed_text_leaves_all_runs_before_it_counts_as_erased() {
     assert_eq!(scan(&forest, &mut disk, &[TEXT]).len(), 2_000);
 }
 
+/// No sweep follows, and thus no later wipe that could confirm the erasure.
+#[test]
+fn an_empty_tree_of_texts_does_not_delay_an_erasure() {
+    let mut forest = forest(4096);
+    let mut disk = Disk::default();
+    forest.rows.drop_removed_text();
+    checkpoint(&mut forest, &mut disk);
+
+    checkpoint(&mut forest, &mut disk);
+    assert_eq!(forest.erased_through(), 1);
+}
+
 #[test]
 fn execution_sees_what_was_fetched_and_nothing_that_is_only_cached() {
     let mut forest = forest(4096);
