@@ -17,6 +17,7 @@ use super::ids::{Position, RoomId};
 use super::rows::attachments::{Attachment, TENANT, attachment_key, due_key};
 use super::rows::messages::{ATTACHED, Summary};
 use super::rows::{Claim, Tag, key_of};
+use super::state::Phase;
 use super::tables::{self};
 use super::{Chat, Done, Refusal, SECOND, Turn, history};
 use crate::errors::ErrorCode;
@@ -118,6 +119,13 @@ impl Chat {
         }
         let name = tables::room_name(&self.forest, id);
         self.identity(source, id).ids.iter().any(|room| scope(0, room.get(), name) == wanted)
+    }
+
+    /// Whether this shard removes an attachment's object. After a split it also has rows of the other shard.
+    fn has_bucket_of(&self, tenant: TenantId, id: &AttachmentId) -> bool {
+        let has_split = self.fence.phase != Phase::None;
+        let buckets = has_split.then(|| self.buckets_of(tenant)).flatten();
+        buckets.is_none_or(|it| it.contains(id.bucket.get()))
     }
 
     fn begin_upload(

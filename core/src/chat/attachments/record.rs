@@ -97,11 +97,17 @@ pub(in crate::chat) fn list(
     for (key, value) in rows.iter().take(LISTED_MAX) {
         let tenant = if lists_due { AttachmentIndex::unpack(value).tenant } else { tenant_of(key) };
         let attachment = (!lists_due).then(|| Attachment::unpack(value));
+        let is_served =
+            attachment.is_some_and(|it| !it.is_unused() && chat.serves_files(source, it.message()));
+
+        // No sweep here removes its object, so the row must not hide that the other shard has lost it.
+        if !is_served && !chat.has_bucket_of(tenant, &id_of(key)) {
+            continue;
+        }
+
         listed.push(ListedAttachment {
             name: ObjectName::new(tenant, id_of(key)),
-            is_served: attachment
-                .is_some_and(|it| !it.is_unused() && chat.serves_files(source, it.message()))
-                .into(),
+            is_served: is_served.into(),
             is_unused: attachment.is_some_and(|it| it.is_unused()).into(),
         });
     }

@@ -118,9 +118,7 @@ impl Search<'_, '_> {
     fn removal(&self, key: &[u8], value: &[u8]) -> Garbage {
         let id = id_of(key);
         let tenant = AttachmentIndex::unpack(value).tenant;
-        let has_split = self.chat.fence.phase != Phase::None;
-        let buckets = has_split.then(|| self.chat.buckets_of(tenant)).flatten();
-        let removes = buckets.is_none_or(|it| it.contains(id.bucket.get())).into();
+        let removes = self.chat.has_bucket_of(tenant, &id).into();
         Garbage { tenant: tenant.0.into(), id, removes, forgets: 1, ..Garbage::default() }
     }
 

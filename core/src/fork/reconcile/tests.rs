@@ -12,6 +12,7 @@ use crate::machine::{At, Machine as _};
 use crate::shard::limits::Limits;
 use crate::shard::lineage::{ForkPlan, Survivor};
 use crate::shard::map::SYSTEM;
+use crate::wire::attachments::{AttachmentChange, Upload};
 use crate::wire::chat::{Command, Erase, JSON, KIND_MESSAGE, Key, MessageEvent, Outcome, Publish};
 use crate::wire::filter::EventKeys;
 use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
@@ -19,6 +20,8 @@ use crate::wire::people::repair::{ROWS_MAX, UserRow, UserTable, admin_command, m
 use crate::wire::people::{PersonEvent, person_id};
 use crate::wire::retention::Retain;
 use crate::wire::rooms::{Change, KIND_MEMBER, MemberList, RoomKind, Settings, Subject, encode_erasure};
+use crate::wire::splits::SplitStep;
+use crate::wire::stores::AttachmentPage;
 
 const TENANT: TenantId = TenantId(1);
 const SECOND_SHARD: ShardId = ShardId(2);
@@ -505,6 +508,30 @@ fn a_device_that_was_in_flight_at_a_recovery_is_removed_only_if_the_old_file_has
     // Another op has replaced it, and then the client may have retried.
     assert!(matches!(verdict_after(vec![Action::Person(ZED, PROFILE)]), Verdict::LeftOut(_)));
     assert!(matches!(verdict_after(vec![Action::Person(ZED, PROFILE), add()]), Verdict::LeftOut(_)));
+}
+
+#[test]
+fn a_row_that_a_split_left_behind_does_not_hide_a_lost_upload() {
+    let count_listed = |shard: &Shard| {
+        let mut bytes: Vec<u8> = Vec::new();
+        shard.chat.query(&AttachmentPage::query(&[]), &mut shard.disk.clone(), &mut bytes).unwrap();
+        AttachmentPage::decode(&bytes[ANSWER_HEAD..]).unwrap().attachments.len()
+    };
+
+    let mut shard = Shard::new(4);
+    let settings = Settings { title: Some("0-4095"), is_immutable: true, ..Settings::default() };
+    let create = Change::Create { kind: RoomKind::Open, settings, members: MemberList::default() };
+    let entry = Publish { tenant: SYSTEM, kind: create.kind(), ..shard.message("buckets.1") };
+    shard.act(Action::Entry(entry, create));
+
+    let upload =
+        Upload { size: 1_u64.into(), keep_s: 60_u32.into(), tenant_most: 1_u64.into(), ..Upload::default() };
+    shard.act(Action::Attachment(Subject { room: "old", ..ZED }, AttachmentChange::Upload(&upload)));
+    assert_eq!(count_listed(&shard), 1);
+
+    // All buckets go to shard 2.
+    shard.act(Action::Split(TENANT, SplitStep::Settle { holding: " 2 0", is_new: false }));
+    assert_eq!(count_listed(&shard), 0);
 }
 
 #[test]
