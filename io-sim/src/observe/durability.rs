@@ -161,6 +161,11 @@ impl World<'_> {
         executed.is_some_and(|trace| trace.is_none_or(|it| it.view == header.view.get()))
     }
 
+    /// The first op that a history has executed with an entry from a view after this one.
+    pub(crate) fn first_op_after_view(&self, history: History, view: u64) -> Option<u64> {
+        self.histories.executed(history).iter().flatten().find(|it| it.view > view).map(|it| it.op)
+    }
+
     /// The number of ops that some replica of the first shard has executed.
     pub(crate) fn executed(&self) -> usize {
         self.groups[&SHARD].executed

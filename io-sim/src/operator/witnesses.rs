@@ -18,6 +18,7 @@ use tigerchat_core::types::ShardId;
 use tigerchat_core::wire::chat::MessageEvent;
 
 use crate::disk::Image;
+use crate::observe::histories::History;
 use crate::observe::record::Record;
 use crate::world::World;
 use crate::world::network::Place;
@@ -40,6 +41,7 @@ pub(crate) struct StoredFile {
     pub(crate) shard: ShardId,
     pub(crate) assessed: Result<Survivor, ForkError>,
     place: Place,
+    history: History,
     image: Image,
     keys: Sealer,
     /// A fault has damaged a sector, which has not been written since.
@@ -107,7 +109,8 @@ impl World<'_> {
         let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
         let image = disk.cached_image();
         let assessed = fork::assess(keys.clone(), &mut |offset, into| image.read(offset, into));
-        StoredFile { host, name, shard, assessed, place, image, keys, is_damaged: disk.has_damage() }
+        let history = self.history_at(place);
+        StoredFile { host, name, shard, assessed, place, history, image, keys, is_damaged: disk.has_damage() }
     }
 
     /// Keeps a copy of a file that is set aside, because its place may get a new one.
@@ -198,7 +201,7 @@ impl World<'_> {
             Ok::<_, Infallible>(findings)
         });
 
-        let longest = longest_logs(&directory, &readable);
+        let longest = longest_logs(self, &directory, &readable);
         notes.into_iter().for_each(|note| self.record(Record::Note(note)));
         let mut heads = BTreeMap::new();
         for OldLog { shard, fork, head, .. } in longest {
@@ -225,7 +228,7 @@ impl World<'_> {
     }
 }
 
-/// A log that has missed a fork, with the view and the op of its last entry.
+/// A log that has missed a fork, with the view of its last entry, and its last op that no later view has replaced.
 struct OldLog {
     shard: ShardId,
     fork: ForkPoint,
@@ -234,11 +237,15 @@ struct OldLog {
 }
 
 /// The longest log beyond each fork. The checkers expect its restrictions, whichever files the command has read.
-fn longest_logs(directory: &Directory, files: &[&StoredFile]) -> Vec<OldLog> {
+fn longest_logs(world: &World<'_>, directory: &Directory, files: &[&StoredFile]) -> Vec<OldLog> {
     let mut logs = Vec::from_iter(files.iter().filter_map(|file| {
         let survivor = file.assessed.as_ref().ok()?;
         let fork = ForkPoint::missed_by(survivor, &directory.fork_points(file.shard))?;
-        Some(OldLog { shard: file.shard, fork, view: survivor.view, head: survivor.head })
+
+        // A deposed primary may have other entries than those that a later view has committed at the same ops.
+        let replaced = world.first_op_after_view(file.history, survivor.view);
+        let head = replaced.map_or(survivor.head, |op| (op - 1).max(survivor.committed).min(survivor.head));
+        Some(OldLog { shard: file.shard, fork, view: survivor.view, head })
     }));
 
     logs.sort_by_key(|it| (it.shard, Reverse((it.fork.op, it.fork.time, it.view, it.head))));
