@@ -108,6 +108,11 @@ impl Evidence {
         self.held[place].head
     }
 
+    /// Records the head of a restored file, whose log can be corrupted before its replica has opened it.
+    pub(crate) fn record_restored_head(&mut self, place: Place, head: u64) {
+        self.held[place].head = self.held[place].head.max(head);
+    }
+
     pub(crate) fn add_place(&mut self) {
         self.claims.push(Claims::default());
         self.bound.push((0, 0));

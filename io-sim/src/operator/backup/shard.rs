@@ -112,6 +112,7 @@ impl World<'_> {
         let begun = Reborn::begin(&backup.superblock, self.config.cluster, self.id_at(place), &mut get);
         let (restored, renamed) = begun.expect("the backup is intact");
         let members = self.write_backup(place, backup, restored, &renamed);
+        self.evidence.record_restored_head(place, backup.head());
 
         // A peer may execute the restored log before this replica has its first turn as a voter.
         self.observe_at(place, What::Members { replica: self.id_at(place), members });
