@@ -267,6 +267,13 @@ fn misdirect_write(disk: &mut Disk, place: Place<'_>, layout: &Layout, random: &
     } else {
         Some(slot_of(layout, *random.pick(&over)))
     };
+
+    // Zeros in the log look like a write that was never made, so they would be a lost write without a witness.
+    let is_blank = |at: usize| grid_of(layout).contains(&at) && disk.durable(at) == Some([0; SECTOR]);
+    if to.as_ref().is_some_and(|to| log_of(layout).contains(&to.start)) && from.clone().any(is_blank) {
+        return false;
+    }
+
     // An entry may be longer than a block, and then overwrites the next one too.
     to.is_some_and(|to| from.start != to.start && disk.misdirect(from, to.start))
 }
