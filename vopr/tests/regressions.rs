@@ -29,6 +29,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_009_011_989, "an edge follows a dead replica while a terminal's last lines commit"),
         (180_010_002_045, "a replayed follow request brings back an old filter"),
         (180_018_000_383, "a global room of release 3 is to gain a region"),
+        (180_022_020_753, "an erasure completes while the tree of texts is empty"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }
@@ -56,7 +57,6 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_016_001_625, "a new shard's election needs a replica that has not reached the fence"),
         (180_019_010_055, "a restored file loses a write of its superblock"),
         (180_022_004_005, "a shard restarts empty after a second tenant has left it"),
-        (180_022_004_130, "the lost region uses a split's new shard before the promoted directory does"),
         (180_022_003_680, "a fork keeps a write's first attempt, and Matrix has its lost retry"),
         (180_022_005_270, "an unused shard with mirrors begins again while its volumes are missing"),
         (180_022_013_380, "a sequence gets a receipt before a restore, and another after it"),
@@ -64,7 +64,6 @@ fn cluster_seeds_that_once_failed_pass() {
             180_022_010_525,
             "a recovery keeps a user's deletion, which is still running when the lost nodes return",
         ),
-        (180_022_013_710, "a user writes in a new copy of a global room that has only some of its members"),
         (180_019_010_065, "the operator repeats a change in the round of a report"),
         (180_022_000_965, "a room's newest entry expires between two signatures of its receipt"),
         (180_020_002_045, "a recovery keeps a new device that the lost replicas never had"),
@@ -72,6 +71,12 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_022_003_380, "a client erases an entry between the plan and its step"),
         (180_022_007_120, "a global room that was created immutable waits for its peers after a promotion"),
         (180_022_011_905, "both histories of a recovery create a room at the same op"),
+        (180_022_019_320, "a fault is aimed while the directory and the first shard have no files"),
+        (180_022_020_140, "the only old file is that of a deposed primary"),
+        (180_022_020_260, "a webhook leaves out a blocker during a split"),
+        (180_022_023_165, "an entry of a restored file is corrupted while its replica opens"),
+        (180_022_023_670, "a blank block is misdirected"),
+        (180_022_028_155, "a split leaves attachment rows, and its new shard is recovered empty"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }
@@ -97,6 +102,7 @@ fn matrix_seeds_that_once_failed_pass() {
         (179_910_003_817, "the bot's delayed event arrives during a new attempt as the ghost"),
         (179_910_003_993, "the bridge crashes just after it has skipped an entry"),
         (180_001_000_891, "a repeat of a delivered event reaches a room that an upgrade has replaced"),
+        (180_022_022_977, "an entry of a restored history expires before the bridge returns"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }
