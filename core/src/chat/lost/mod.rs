@@ -54,7 +54,7 @@ pub enum LostKind {
     /// The id is the blocker's.
     Block,
     /// The file has all devices of the tenant, as of the time. Each follows as a [`Self::Device`]. The number is the
-    /// time of the last op that is known to be in both histories.
+    /// time of the last op that counts as part of both histories.
     Devices,
     Device,
     /// No change: the time is that of a later op in the file's log, which may have added a device.
@@ -165,6 +165,8 @@ impl LostChange {
 pub(crate) struct LostLog {
     /// The timestamp of the fork's op, if the log reaches back to it. Otherwise any kind of command may be lost.
     pub(crate) fork_time: Option<u64>,
+    /// The timestamp of the oldest op with commands.
+    oldest_time: Option<u64>,
     /// The encoded commands that may have to be repeated.
     commands: Vec<u8>,
     topics: Vec<Topic>,
@@ -176,6 +178,8 @@ pub(crate) struct LostLog {
 impl LostLog {
     /// Takes the commands of one request, and the timestamp of its op.
     pub(crate) fn add(&mut self, commands: &[u8], timestamp: u64) {
+        self.oldest_time = Some(self.oldest_time.unwrap_or(timestamp).min(timestamp));
+
         let mut reader = Reader::new(commands);
         while let Ok(command) = RoomCommand::decode(&mut reader) {
             let tenant = command.action.subject().tenant;
@@ -398,10 +402,21 @@ impl Search<'_> {
         Ok(source.check()?)
     }
 
+    /// Only the log can show that the file never had a device, so one that is older than the log counts as shared.
+    fn devices_shared_until(&self) -> u64 {
+        if self.log.fork_time.is_some() {
+            return self.since;
+        }
+
+        let before_log = self.log.oldest_time.map(|time| time.saturating_sub(ForkPoint::INDEX_MAX));
+        self.since.max(before_log.unwrap_or(self.chat.timestamp))
+    }
+
     /// A device's removal leaves no row, so all devices that are left are reported.
     fn users(&mut self, table: UserTable, kind: LostKind) -> Result<(), Unanswered> {
         let chat = self.chat;
         let since = self.earliest();
+        let shared_until = self.devices_shared_until();
         let tenants = self.tenants();
         let revoked = RevocationRow::all(&chat.forest).filter(|(_, row)| row.before >= since / 1_000_000);
         let mut names = Vec::from_iter(
@@ -424,7 +439,7 @@ impl Search<'_> {
             if table == UserTable::Devices {
                 self.sink.change(LostChange {
                     time: chat.timestamp,
-                    number: self.since,
+                    number: shared_until,
                     ..LostChange::of(LostKind::Devices, subject)
                 });
                 for &(_, time) in log.device_writes.iter().filter(|(it, _)| *it == tenant) {

@@ -180,8 +180,8 @@ impl Planner<'_> {
     }
 }
 
-/// Whether a file's history has the op that added a device at this time. A recovery also keeps the ops that its source had
-/// in flight, which the lost replicas may have replaced.
+/// Whether a file counts as having had the device that was added at this time. A recovery also keeps the ops that its source
+/// had in flight, which the lost replicas may have replaced.
 fn has_had_device(witness: &Witness, list: &LostChange, added: u64) -> bool {
     let end_of_op = |timestamp: u64| timestamp.saturating_add(ForkPoint::INDEX_MAX);
     let mut writes =

@@ -621,3 +621,27 @@ fn the_released_search_still_gives_lost_entries_and_their_remedies() {
         assert_eq!(remedies.found, ["ban zed"]);
     }
 }
+
+#[test]
+fn the_removal_of_a_device_that_is_older_than_the_log_of_the_old_file_is_repeated() {
+    let device = |change| Action::Person(ZED, PersonChange::Device([0xff; 16], change));
+    let add = || device(DeviceChange::Set(DeviceUpdate { version: 1, replaces: false, fields: &[] }));
+    let mut recovered = Shard::new(4);
+    recovered.act(add());
+    let fork = ForkPoint::recovered(recovered.op, START_S + 100);
+
+    let mut old = Shard::new(4);
+    old.act(add());
+    let removal = admin_command(device(DeviceChange::Remove), None);
+    old.execute(&removal);
+    let mut short_log = LostLog::default();
+    short_log.add(&removal, time_of(old.op));
+
+    for log in [short_log, LostLog::default()] {
+        let mut witness = Witness { shard: FIRST_SHARD, fork, changes: Vec::new() };
+        old.chat.search_lost(fork, &log, &mut old.disk, &mut witness).unwrap();
+        let mut steps = plan(&[&recovered], &Directory::default(), &[witness]);
+        steps.retain(|step| step.what.starts_with("remove_device"));
+        assert!(matches!(only_verdict(steps), Verdict::Repeat { .. }));
+    }
+}
