@@ -5,8 +5,8 @@
 //!
 //! Four checks are built into the simulator instead of reading observations:
 //!
-//! - The `panic` checker (I07, I11, I24, I31, I68) reports a failed assertion, in `core` or in the simulator's own
-//!   checks of replicas that exit, of nonces and of plaintext writes.
+//! - The `panic` checker (I07, I11, I24, I31, I47, I68) reports a failed assertion, in `core` or in the simulator's own
+//!   checks of replicas that exit, of age marks, of nonces and of plaintext writes.
 //! - The `outsider` checker (I11, I25) reports an injected frame that had an effect.
 //! - The `leak` checker (I21) reports a buffer that was not returned to its pool.
 //! - The `determinism` checker (I27) reports two runs of one seed that differ.
