@@ -167,6 +167,7 @@ fn h18_a_primary_too_busy_for_heartbeats_checks_its_fitness_on_pings() {
 #[test]
 fn h20_a_primary_without_buffers_abdicates() {
     let mut one = serving();
+    sample_clock(&mut one, IDS[1], Duration::ZERO);
     want_entry(&mut one);
     leave_buffers(&mut one, 0);
     holds_after(&mut one, ms(750) + MOMENT, |one| {
@@ -180,6 +181,7 @@ fn h20_a_primary_without_buffers_abdicates() {
 #[test]
 fn h20_the_progress_timeout_counts_from_the_oldest_uncommitted_entry() {
     let mut one = serving();
+    sample_clock(&mut one, IDS[1], Duration::ZERO);
     for op in [2, 3] {
         pass(&mut one, ms(1_000));
         want_entry(&mut one);
