@@ -25,25 +25,6 @@ fn a_room_needs_this_region_and_some_of_its_peers() {
 }
 
 #[test]
-fn a_new_copy_takes_no_write_until_it_has_all_members() {
-    let all = &mut regions::<3>();
-    create(&mut all[..2]);
-    heal(&mut all[..2]);
-    // One batch cannot hold so many.
-    for number in 0..260 {
-        all[EU].ok("server", "member_set", json!({"user": format!("user{number}"), "role": "banned"}));
-    }
-    all[EU].ok("server", "room_update", json!({"regions": NAMES}));
-
-    let first = export(all, EU, AP).unwrap();
-    import(&mut all[AP], &first).unwrap();
-    assert_eq!(all[AP].error("bob", "publish", json!({"body": 0})), "peers_awaited");
-
-    carry(all, EU, AP).unwrap();
-    all[AP].send("bob", "hello");
-}
-
-#[test]
 fn other_regions_name_the_home() {
     let [_, us] = &mut world();
     for (method, members) in [

@@ -3,11 +3,9 @@
 use crate::chat::ids::RoomId;
 use crate::chat::state::Chat;
 use crate::chat::tables::records::{COUNTED_CONTENT_TYPE_MAX, global_excess, name_excess};
-use crate::chat::tables::{self, GlobalRow};
+use crate::chat::tables::{self};
 use crate::errors::ErrorCode;
 use crate::wire::chat::Publish;
-use crate::wire::global::Place;
-use crate::wire::rooms::KIND_ROOM;
 
 impl Chat {
     /// Checks that this region decides on a room's owners and settings.
@@ -29,22 +27,9 @@ impl Chat {
     pub(in crate::chat) fn check_copy(&self, id: RoomId, entry: &Publish<'_>) -> Result<(), ErrorCode> {
         match tables::global(&self.forest, id) {
             Some(row) if row.roles.is_detached(row.roles.own) => Err(ErrorCode::RegionDetached),
-            // The operator must still be able to detach a peer that has died meanwhile.
-            Some(row) if entry.kind != KIND_ROOM && self.has_partial_state(id, row) => {
-                Err(ErrorCode::PeersAwaited)
-            }
             Some(_) => self.check_global_size(entry),
             None => Ok(()),
         }
-    }
-
-    /// Whether a new copy has only a part of the members and settings. They arrive in the order of their hashes, so it may
-    /// lack a ban or a membership of any age.
-    fn has_partial_state(&self, id: RoomId, row: &GlobalRow) -> bool {
-        self.rules().global_guarantees
-            && self.room_row(id).head == self.base(id)
-            && !row.imported.iter().any(Place::is_after_state)
-            && row.imported.iter().any(|place| *place != Place::default())
     }
 
     pub(in crate::chat) fn check_global_size(&self, entry: &Publish<'_>) -> Result<(), ErrorCode> {

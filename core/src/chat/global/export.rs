@@ -226,7 +226,7 @@ impl Chat {
             return self.put_entries(id, if is_valid { at + 1 } else { first }, items, blocks);
         }
 
-        let cursor = if items.end.is_after_state() { 0 } else { tag.get() + 1 };
+        let cursor = if seq == 0 && tag >> 63 == 0 { tag.get() + 1 } else { 0 };
         items.is_gap = at < first - 1 && cursor <= 1;
 
         let mut source = Source::new(blocks);
