@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::rereads;
 use super::servers::{NODES, prepare_process};
 use super::tigerchat::TigerChat;
 use super::workloads::{Audience, Seating};
@@ -38,7 +39,12 @@ pub(crate) fn gate(binary: &Path, is_update: bool) -> Outcome<bool> {
     for (name, count) in &counts {
         println!("{name:<14} {count:>6.1} per entry, baseline {}", expected.get(name).unwrap_or(&f64::NAN));
     }
-    Ok(verdict("gate", &problems_of(&expected, &counts)))
+    let mut problems = problems_of(&expected, &counts);
+
+    let misses = rereads::misses(binary)?;
+    println!("{misses} reads from disk for pages and inboxes that were read before");
+    problems.extend((misses > 0).then(|| "the default cache does not hold what was just read".to_owned()));
+    Ok(verdict("gate", &problems))
 }
 
 fn problems_of(expected: &Counts, found: &Counts) -> Vec<String> {

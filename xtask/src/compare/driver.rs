@@ -182,6 +182,12 @@ impl Driver {
         self.answers(1, timeout)
     }
 
+    /// Sends requests together on the first connection, and waits for all answers.
+    pub(super) fn ask_all(&mut self, requests: &[Vec<u8>], timeout: Duration) -> Outcome<()> {
+        self.queue(0).output.extend(requests.concat());
+        self.answers(requests.len(), timeout).map(drop)
+    }
+
     /// Waits for `count` answers, and returns the last.
     fn answers(&mut self, count: usize, timeout: Duration) -> Outcome<String> {
         let (began, mut received, mut last) = (Instant::now(), 0, String::new());

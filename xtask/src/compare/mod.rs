@@ -10,6 +10,7 @@ mod plot;
 mod postgres;
 mod redis;
 mod report;
+mod rereads;
 mod rows;
 mod servers;
 mod shards;

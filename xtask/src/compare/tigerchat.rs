@@ -66,13 +66,37 @@ impl TigerChat {
         Ok(Self { servers, secret, openings: AtomicU32::new(0) })
     }
 
+    fn server_token(&self, program: &Path) -> Outcome<String> {
+        let config = self.servers.folder().join("cluster/operator/tigerchat.toml");
+        let mut mint = Command::new(program);
+        output_of(mint.args(["token", "bench", "--server", "--lifetime=12h", "--config"]).arg(config))
+    }
+
+    /// A connection to the first edge with a server token.
+    pub(super) fn backend(&self, program: &Path) -> Outcome<Driver> {
+        let token = self.server_token(program)?;
+        Driver::to(self.edge(0), &|_| Box::new(WebSocket::new(token.trim().into())))
+    }
+
+    pub(super) fn metric(&self, node: usize, name: &str) -> Outcome<u64> {
+        metric(self.admins()[node], name)
+    }
+
+    /// Waits until the metrics of each node show that it has executed `op`.
+    pub(super) fn wait_for_commit(&mut self, op: u64) -> Outcome<()> {
+        for admin in self.admins() {
+            self.servers.wait_for(|| match metric(admin, "replica_commit")? {
+                commit if commit < op => Err(format!("expected op {op}, found {commit}").into()),
+                _ => Ok(()),
+            })?;
+        }
+        Ok(())
+    }
+
     /// `tigerchat bench` for all edges of this cluster, with a server token.
     pub(super) fn bench_command(&self, program: &Path) -> Outcome<Command> {
-        let config = self.servers.folder().join("cluster/operator/tigerchat.toml");
         let token_file = self.servers.folder().join("token");
-        let mut mint = Command::new(program);
-        mint.args(["token", "bench", "--server", "--lifetime=12h", "--config"]).arg(config);
-        write_secret(&token_file, &output_of(&mut mint)?)?;
+        write_secret(&token_file, &self.server_token(program)?)?;
 
         let mut bench = Command::new(program);
         bench.args(["bench", "--token-file"]).arg(token_file);
@@ -154,6 +178,14 @@ fn led_shards(metrics: &str) -> Vec<u64> {
         line.strip_prefix("tigerchat_replica_is_primary{shard=\"")?.strip_suffix("\"} 1")?.parse().ok()
     };
     metrics.lines().filter_map(led).filter(|shard| *shard != 0).collect()
+}
+
+/// The value of a metric for the first shard.
+fn metric(admin: SocketAddr, name: &str) -> Outcome<u64> {
+    let series = format!("tigerchat_{name}{{shard=\"1\"}} ");
+    let metrics = get(admin, "/metrics")?;
+    let value = metrics.lines().find_map(|line| line.strip_prefix(&series));
+    Ok(value.ok_or_else(|| format!("there is no metric {name}"))?.parse()?)
 }
 
 fn get(server: SocketAddr, path: &str) -> Outcome<String> {
@@ -262,10 +294,11 @@ fn classify(envelope: &[u8]) -> Option<Reply<'_>> {
     }
 }
 
-/// A text frame of less than 126 bytes. A mask of zeros leaves the payload as it is.
-fn framed(text: &str) -> Vec<u8> {
-    assert!(text.len() < 126, "{text} needs a longer header");
-    [&[TEXT, 0x80 | text.len() as u8, 0, 0, 0, 0], text.as_bytes()].concat()
+/// A text frame of less than 64 KiB. A mask of zeros leaves the payload as it is.
+pub(super) fn framed(text: &str) -> Vec<u8> {
+    let [high, low] = u16::try_from(text.len()).expect("requests are short").to_be_bytes();
+    let length: &[u8] = if text.len() < 126 { &[0x80 | low] } else { &[0x80 | 126, high, low] };
+    [&[TEXT], length, &[0; 4], text.as_bytes()].concat()
 }
 
 #[cfg(test)]

@@ -62,8 +62,8 @@ struct Cache {
 /// The only place that knows how TigerChat's caches are sized.
 fn tigerchat_cache() -> Cache {
     let total_mib = 256;
-    // Outside the node's budget, its replica has reserves for history and for rows.
-    let budget_mib = total_mib - 16 - 64;
+    // The replica's reserves come on top of this setting.
+    let budget_mib = total_mib - 16;
     Cache { settings: vec![format!("storage.cache_mib={budget_mib}")], total_mib, fitting_rooms: 20_000 }
 }
 
