@@ -23,6 +23,9 @@ use tigerchat_server::status_log::StatusLog;
 
 use crate::cli;
 
+/// Small, because the replicas of `start` share one machine.
+const CACHE_MIB: u64 = 64;
+
 #[derive(Debug, thiserror::Error)]
 enum RunError {
     #[error("this is replica {0}, but neither --listen nor --peers gives its address")]
@@ -65,7 +68,7 @@ pub(crate) fn replica(args: &cli::Start) -> Result<(), Failure> {
         timeouts,
         protocol,
         memory_mib: 0,
-        cache_mib: 0,
+        cache_mib: CACHE_MIB,
     };
     let about = startup::add_replica(&mut reactor, &args.file, &plan)?;
     Signals::without_reload()?.handle(vec![reactor.handle()], None);

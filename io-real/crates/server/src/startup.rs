@@ -194,9 +194,13 @@ fn read_replica(
         replica.hold_no_release_below(release);
     }
     replica.grow_within(plan.memory_mib << 20, MEMORY_CLAIMS.clone(), capacity::memory(config));
-    let new_budget = || CacheBudget::new(plan.cache_mib << 20, plan.memory_mib << 20, MEMORY_CLAIMS.clone());
-    replica.cache_within(CACHE_BUDGET.get_or_init(new_budget).clone());
+    replica.cache_within(CACHE_BUDGET.get_or_init(|| cache_budget(plan)).clone());
     Ok(Opened { data: file, path: path.into(), replica, effects, line, pool })
+}
+
+fn cache_budget(plan: &ReplicaPlan<'_>) -> CacheBudget {
+    let memory_mib = if plan.memory_mib == 0 { capacity::default_budget_mib() } else { plan.memory_mib };
+    CacheBudget::new(plan.cache_mib << 20, memory_mib << 20, MEMORY_CLAIMS.clone())
 }
 
 fn write_path(file: &File, is_direct: bool) -> String {

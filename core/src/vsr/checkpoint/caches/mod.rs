@@ -19,11 +19,10 @@ use crate::store::history::Key;
 use crate::store::layout::Layout;
 use crate::vsr::replica::Replica;
 
-/// Maximum number of history blocks that a replica caches outside its node's [`CacheBudget`].
+/// Maximum number of blocks in a replica's reserves. They count among its own memory, and not in the [`CacheBudget`].
 pub const CACHED_MAX: usize = 256;
-/// The reserve for rows takes one in this many blocks of the grid, up to these bytes.
+/// The reserve for rows takes one in this many blocks of the grid.
 const ROWS_SHARE: usize = 256;
-const ROWS_BYTES_MAX: usize = 64 << 20;
 
 /// The state of a replica's block caches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +51,8 @@ pub(in crate::vsr) struct Caches {
 impl Caches {
     pub(super) fn new(layout: &Layout, budget: CacheBudget) -> Self {
         let grid = layout.grid();
-        let blocks = (layout.blocks_max as usize / 16).clamp(8, CACHED_MAX);
-        let rows = (layout.blocks_max as usize / ROWS_SHARE).min(ROWS_BYTES_MAX / grid.block_bytes());
+        let blocks = (layout.blocks_max as usize / 16).clamp(8, CACHED_MAX / 2);
+        let rows = (layout.blocks_max as usize / ROWS_SHARE).min(CACHED_MAX / 2);
         Self {
             history: ElasticCache::new(grid, &budget),
             rows: ElasticCache::new(grid, &budget),

@@ -38,6 +38,8 @@ const REPLY: u64 = (COMMANDS_MAX * OUTCOME + 48) as u64;
 const CONNECTION: u64 = 32 << 10;
 /// The memory of a process without replicas and clients.
 const BASE_MIB: u64 = 64;
+/// The default cache has at least one part for this many of the replicas' memory, because writes depend on cached rows.
+const CACHE_FLOOR_SHARE: u64 = 7;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CapacityError {
@@ -115,9 +117,11 @@ pub fn default_budget_mib() -> u64 {
     memory_limit().map_or(u32::MAX.into(), |bytes| bytes / MIB * 4 / 5)
 }
 
-/// The memory for block caches: a quarter of the replicas' budget, but none that replicas or client connections may need.
+/// The memory for block caches: a quarter of the replicas' budget. Above a floor, it takes none that replicas or
+/// client connections may need.
 pub fn default_cache_mib(budget_mib: u64, replicas_mib: u64, connections: u32) -> u64 {
-    unplanned_mib(memory_limit(), replicas_mib, connections).min(budget_mib / 4)
+    let unplanned = unplanned_mib(memory_limit(), replicas_mib, connections);
+    unplanned.max(replicas_mib / CACHE_FLOOR_SHARE).min(budget_mib / 4)
 }
 
 /// What replicas and connections leave of `limit` bytes. An unknown limit leaves nothing.
@@ -223,6 +227,7 @@ mod tests {
         assert_eq!(unplanned_mib(Some(2 << 30), 443, 32_000), 541);
         assert_eq!(unplanned_mib(None, 443, 0), 0);
         assert_eq!(default_cache_mib(100, 0, 0), 25);
+        assert_eq!(default_cache_mib(1_600, 443, u32::MAX), 63, "the floor");
     }
 
     #[test]
