@@ -102,7 +102,7 @@ const (
 	ErrClockUncertain Code = 12009
 	// ErrStampAhead: the other region's clock is more than a minute ahead of this one's.
 	ErrStampAhead Code = 12010
-	// ErrPeersAwaited: this region has been restored or recovered, and the global room may still lack erasures that its peers have.
+	// ErrPeersAwaited: this region is new to the global room, or has been restored or recovered, and may still lack members or erasures that its peers have.
 	ErrPeersAwaited Code = 12011
 	// ErrRoomUnknown: no room of that name exists.
 	ErrRoomUnknown Code = 13001
@@ -250,7 +250,7 @@ var registry = map[Code]registryEntry{
 	ErrTenantUnplaced:        {"tenant_unplaced", true, "the tenant has no shards yet"},
 	ErrClockUncertain:        {"clock_uncertain", true, "the server's time is in doubt, or has just been corrected"},
 	ErrStampAhead:            {"stamp_ahead", true, "the other region's clock is more than a minute ahead of this one's"},
-	ErrPeersAwaited:          {"peers_awaited", true, "this region has been restored or recovered, and the global room may still lack erasures that its peers have"},
+	ErrPeersAwaited:          {"peers_awaited", true, "this region is new to the global room, or has been restored or recovered, and may still lack members or erasures that its peers have"},
 	ErrRoomUnknown:           {"room_unknown", false, "no room of that name exists"},
 	ErrKeyConflict:           {"key_conflict", false, "the idempotency key was already used with different content; seq is the original message"},
 	ErrKeyTooOld:             {"key_too_old", false, "the idempotency key is older than the shard's deduplication window; a key must begin with the time (UUIDv7), so a random UUIDv4 does not work"},

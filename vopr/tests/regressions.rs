@@ -64,6 +64,7 @@ fn cluster_seeds_that_once_failed_pass() {
             180_022_010_525,
             "a recovery keeps a user's deletion, which is still running when the lost nodes return",
         ),
+        (180_022_013_710, "a user writes in a new copy of a global room that has only some of its members"),
         (180_019_010_065, "the operator repeats a change in the round of a report"),
         (180_022_000_965, "a room's newest entry expires between two signatures of its receipt"),
         (180_020_002_045, "a recovery keeps a new device that the lost replicas never had"),

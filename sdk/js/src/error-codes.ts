@@ -107,7 +107,7 @@ export const ErrorCode = Object.fromEntries([
   readonly clock_uncertain: 12009;
   /** Temporary: the other region's clock is more than a minute ahead of this one's. */
   readonly stamp_ahead: 12010;
-  /** Temporary: this region has been restored or recovered, and the global room may still lack erasures that its peers have. */
+  /** Temporary: this region is new to the global room, or has been restored or recovered, and may still lack members or erasures that its peers have. */
   readonly peers_awaited: 12011;
   /** Permanent: no room of that name exists. */
   readonly room_unknown: 13001;

@@ -94,7 +94,7 @@ registry! {
     TenantUnplaced = 12008, "tenant_unplaced", true, "the tenant has no shards yet", "retry after a pause; if it persists, the operator should run `tigerctl tenant create`";
     ClockUncertain = 12009, "clock_uncertain", true, "the server's time is in doubt, or has just been corrected", "retry with the same key after a pause; operators: see `tigerctl status`";
     StampAhead = 12010, "stamp_ahead", true, "the other region's clock is more than a minute ahead of this one's", "correct the clocks, and retry";
-    PeersAwaited = 12011, "peers_awaited", true, "this region has been restored or recovered, and the global room may still lack erasures that its peers have", "retry after a pause, or read in another region; operators: see `tigerctl status`";
+    PeersAwaited = 12011, "peers_awaited", true, "this region is new to the global room, or has been restored or recovered, and may still lack members or erasures that its peers have", "retry after a pause, or use another region; operators: see `tigerctl status`";
     RoomUnknown = 13001, "room_unknown", false, "no room of that name exists", "open the room first";
     KeyConflict = 13002, "key_conflict", false, "the idempotency key was already used with different content; seq is the original message", "use a new key for a new message";
     KeyTooOld = 13003, "key_too_old", false, "the idempotency key is older than the shard's deduplication window; a key must begin with the time (UUIDv7), so a random UUIDv4 does not work", "check the history first; if the message is not there, send it with a new key";

@@ -3,7 +3,7 @@
 use crate::chat::ids::RoomId;
 use crate::chat::state::Chat;
 use crate::chat::tables::records::{COUNTED_CONTENT_TYPE_MAX, global_excess, name_excess};
-use crate::chat::tables::{self};
+use crate::chat::tables::{self, CopyState};
 use crate::errors::ErrorCode;
 use crate::wire::chat::Publish;
 
@@ -23,8 +23,15 @@ impl Chat {
         if is_shared { Ok(()) } else { self.require_home(id) }
     }
 
-    /// Checks that an entry can reach a room's other regions, if it has any.
+    /// Checks that this region's copy takes an entry, if the room is global.
     pub(in crate::chat) fn check_copy(&self, id: RoomId, entry: &Publish<'_>) -> Result<(), ErrorCode> {
+        let Some(row) = tables::global(&self.forest, id) else { return Ok(()) };
+        self.check_exportable(id, entry)?;
+        if row.state().has(CopyState::IS_PARTIAL) { Err(ErrorCode::PeersAwaited) } else { Ok(()) }
+    }
+
+    /// Checks that an entry can reach a room's other regions, if it has any.
+    pub(in crate::chat) fn check_exportable(&self, id: RoomId, entry: &Publish<'_>) -> Result<(), ErrorCode> {
         match tables::global(&self.forest, id) {
             Some(row) if row.roles.is_detached(row.roles.own) => Err(ErrorCode::RegionDetached),
             Some(_) => self.check_global_size(entry),

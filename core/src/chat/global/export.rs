@@ -185,6 +185,7 @@ impl Chat {
             let mut identity = self.identity(&mut source, id);
             identity.head = Place { seq: (room.head - self.base(id)).into(), tag: tag_of(row, &chain) };
             identity.has_dropped_erasures = row.state().has(CopyState::HAS_DROPPED_ERASURES);
+            identity.is_partial = row.state().has(CopyState::IS_PARTIAL);
             identity.encode(intent, items.end, &mut items.bytes);
         }
         Ok(source.check()?)
@@ -226,7 +227,7 @@ impl Chat {
             return self.put_entries(id, if is_valid { at + 1 } else { first }, items, blocks);
         }
 
-        let cursor = if seq == 0 && tag >> 63 == 0 { tag.get() + 1 } else { 0 };
+        let cursor = if items.end.is_after_state() { 0 } else { tag.get() + 1 };
         items.is_gap = at < first - 1 && cursor <= 1;
 
         let mut source = Source::new(blocks);

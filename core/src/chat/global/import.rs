@@ -152,6 +152,9 @@ impl Chat {
         }
 
         if let Some(id) = id.filter(|_| batch.intent != Intent::End && !has_ended) {
+            if batch.intent == Intent::Entries {
+                self.note_filling(after_entries(turn, count), id, place, theirs);
+            }
             place = self.compare_with(after_entries(turn, count), id, roles.own, theirs);
         }
 
@@ -269,6 +272,10 @@ impl Chat {
         let mut row = GlobalRow { room: head.after.room, roles, ..GlobalRow::default() };
         if turn.rules.global_guarantees {
             *row.state_mut() = CopyState::new(theirs.creation.unwrap_or_default());
+            if first.item.head.kind == KIND_STATE {
+                row.state_mut().flags |= CopyState::IS_PARTIAL;
+                row.gaps |= 1;
+            }
         }
         row.put(&mut self.forest, id);
         self.notify_relays(turn, id);

@@ -4,6 +4,7 @@ mod arrival;
 mod erasure_records;
 mod export;
 mod facts;
+mod filling;
 mod growth;
 mod immutable;
 mod import;

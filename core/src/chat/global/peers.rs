@@ -53,6 +53,8 @@ impl Chat {
                 Err(ErrorCode::RegionInvalid.into())
             }
             (Change::Create { .. } | Change::Depart, ..) | (.., None) => Ok(None),
+            // A partial copy must be able to detach the peer that it waits for.
+            (Change::Update(_), Some(_), Some(id)) => Ok(self.check_exportable(id, entry).map(|()| None)?),
             (.., Some(id)) => Ok(self.check_copy(id, entry).map(|()| None)?),
         }
     }
@@ -105,6 +107,7 @@ impl Chat {
         }
 
         self.stop_awaiting_detached(turn, id);
+        self.end_exhausted_filling(turn, id);
         self.release_hold(id);
         Ok(outcome)
     }
@@ -115,6 +118,7 @@ impl Chat {
         if bits & !*detached != 0 {
             *detached |= bits;
             self.stop_awaiting_detached(turn, id);
+            self.end_exhausted_filling(turn, id);
             self.release_hold(id);
             self.notify_relays(turn, id);
         }

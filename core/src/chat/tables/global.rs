@@ -60,6 +60,8 @@ impl CopyState {
     pub(crate) const MADE_IMMUTABLE: u8 = 4;
     /// The copy has records of erasures that it has offered to its peers neither as entries nor as state.
     pub(crate) const HAS_DROPPED_ERASURES: u8 = 8;
+    /// The copy is new, and has only a part of the members and settings.
+    pub(crate) const IS_PARTIAL: u8 = 16;
 
     pub(crate) fn new(creation: U64) -> Self {
         Self { creation, upgraded: u8::MAX, ..Self::default() }

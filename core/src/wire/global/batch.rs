@@ -35,6 +35,13 @@ pub(crate) struct Place {
     pub(crate) tag: U64,
 }
 
+impl Place {
+    /// Whether all items of state precede it. Their places have no sequence, and a tag of 63 bits.
+    pub(crate) fn is_after_state(&self) -> bool {
+        self.seq.get() > 0 || self.tag.get() >> 63 == 1
+    }
+}
+
 /// A place as a relay sees it, with the id of its room.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]

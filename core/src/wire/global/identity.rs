@@ -17,6 +17,7 @@ const MERGED_ID: u8 = 0x81;
 const HEAD_SEQ: u8 = 0x82;
 const HEAD_TAG: u8 = 0x83;
 const DROPPED_ERASURES: u8 = 0x84;
+const PARTIAL: u8 = 0x85;
 
 #[derive(Clone, Debug)]
 pub(crate) struct RoomIdentity {
@@ -28,6 +29,8 @@ pub(crate) struct RoomIdentity {
     pub(crate) head: Place,
     /// In a batch: the source knows of erasures that only its state carries.
     pub(crate) has_dropped_erasures: bool,
+    /// In a batch: the source has only a part of the members and settings.
+    pub(crate) is_partial: bool,
 }
 
 impl RoomIdentity {
@@ -36,7 +39,13 @@ impl RoomIdentity {
 
     /// All that release 3 knows of a room.
     pub(crate) fn bare(id: U64) -> Self {
-        Self { creation: None, ids: vec![id], head: Place::default(), has_dropped_erasures: false }
+        Self {
+            creation: None,
+            ids: vec![id],
+            head: Place::default(),
+            has_dropped_erasures: false,
+            is_partial: false,
+        }
     }
 
     pub(crate) fn of(batch: &Batch<'_>) -> Self {
@@ -55,6 +64,7 @@ impl RoomIdentity {
                 HEAD_SEQ => identity.head.seq = U64::from_bytes(number),
                 HEAD_TAG => identity.head.tag = U64::from_bytes(number),
                 DROPPED_ERASURES => identity.has_dropped_erasures = true,
+                PARTIAL => identity.is_partial = true,
                 _ => {}
             }
         }
@@ -94,6 +104,9 @@ impl RoomIdentity {
         put(self.head.tag, HEAD_TAG);
         if self.has_dropped_erasures {
             put(U64::ZERO, DROPPED_ERASURES);
+        }
+        if self.is_partial {
+            put(U64::ZERO, PARTIAL);
         }
 
         if intent == Intent::Entries {
