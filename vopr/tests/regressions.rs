@@ -29,6 +29,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_009_011_989, "an edge follows a dead replica while a terminal's last lines commit"),
         (180_010_002_045, "a replayed follow request brings back an old filter"),
         (180_018_000_383, "a global room of release 3 is to gain a region"),
+        (180_022_021_886, "a user's deletion reads a room's first entry before a client erases it"),
         (180_022_020_753, "an erasure completes while the tree of texts is empty"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");

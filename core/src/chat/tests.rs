@@ -10,6 +10,7 @@ mod ranges;
 mod restarts;
 mod retention;
 mod revocations;
+mod stale_findings;
 
 use alloc::format;
 use alloc::string::String;

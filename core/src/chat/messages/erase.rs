@@ -68,7 +68,8 @@ impl Chat {
         let flags = self.message_flags(&mut Source::fetched(), message);
         let is_erased = finding == Finding::Erased
             || self.forest.is_erasing(self.history_key(target))
-            || if is_message { flags & ERASED != 0 } else { self.erases_parts(message) };
+            || if is_message { flags & ERASED != 0 } else { self.erases_parts(message) }
+            || self.is_marked_erased(target, finding);
 
         // An operator may repeat an erasure to have its bytes wiped.
         if turn.rules.skips_repeated_changes && is_of_client && is_erased {
@@ -83,6 +84,8 @@ impl Chat {
         if is_message && turn.rules.rows {
             self.erase_rows(turn, message, flags, needs_task);
             self.erase_expired_files(turn, message);
+        } else {
+            self.mark_erased(target);
         }
 
         self.erase_copies(message, target.position, erase.author, finding);
@@ -112,10 +115,34 @@ impl Chat {
             let message = self.entry_at(id, Seq(parent));
             self.summary(source, message);
             self.fetch_emoji(source, message, erase.author, texts[0]);
+            if self.rules().marks_erased_entries {
+                self.summary(source, self.entry_at(id, Seq(erase.seq)));
+            }
         } else {
             self.summary(source, self.entry_at(id, Seq(erase.seq)));
             self.store_record(source);
         }
+    }
+
+    /// Records the erasure of an entry that is no message. The forest forgets an erasure once it is complete.
+    pub(super) fn mark_erased(&mut self, entry: MessageId) {
+        if self.rules().marks_erased_entries {
+            self.change_summary(entry, &mut |summary| summary.flags |= ERASED);
+        }
+    }
+
+    /// Whether an entry that is no message has been erased since the edge read it, alone or with its message.
+    fn is_marked_erased(&self, entry: MessageId, finding: Finding) -> bool {
+        let Finding::Entry { kind, parent, .. } = finding else { return false };
+        if !self.rules().marks_erased_entries {
+            return false;
+        }
+
+        // A message's erasure can miss a reaction from before release 3, which no global room has.
+        let is_part = kind == KIND_EDIT || (kind == KIND_REACTION && self.is_global(entry.room));
+        let message = self.entry_at(entry.room, Seq(parent));
+        let is_marked = |at| self.summary(&mut Source::fetched(), at).flags & ERASED != 0;
+        is_marked(entry) || (is_part && self.is_retained(message) && is_marked(message))
     }
 
     /// Checks the sequence and the epoch that an erasure names.

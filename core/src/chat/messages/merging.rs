@@ -85,6 +85,8 @@ impl Chat {
         self.reserve_erasure(entry, user, has_parts(flags))?;
         if trace.kind == KIND_MESSAGE {
             self.erase_rows(turn, entry, flags, has_parts(flags));
+        } else {
+            self.mark_erased(entry);
         }
         self.retract(entry);
         self.erase_key(entry, trace.author(), trace.key);

@@ -20,7 +20,7 @@ use crate::wire::rooms::{
 use crate::wire::stores::RecordChange;
 
 const ANN: Subject<'static> = Subject { tenant: TENANT, room: "r", user: "ann" };
-const BOB: Subject<'static> = Subject { user: "bob", ..ANN };
+pub(super) const BOB: Subject<'static> = Subject { user: "bob", ..ANN };
 /// The user whose commands have a server token.
 const ADMIN: Subject<'static> = Subject { user: "admin", ..ANN };
 const BAN: Change<'static> = Change::Member { user: "bob", role: Some(Role::Banned), mute_s: None };
@@ -65,14 +65,14 @@ impl Blocks for ColdCache<'_> {
 }
 
 impl Harness {
-    fn of_release(release: u32) -> Self {
+    pub(super) fn of_release(release: u32) -> Self {
         let mut shard = Self::new(Limits { keys: 4, ..Limits::tiny() });
         shard.chat.set_release(release);
         shard
     }
 
     /// Moves all rows to disk, and begins the next op.
-    fn flush(&mut self) {
+    pub(super) fn flush(&mut self) {
         self.op += 1;
         self.disk.flush(&mut self.chat, self.op);
         self.op += 1;
@@ -164,11 +164,11 @@ impl Harness {
         Publish { room, user, parent, content_type: JSON, ..message(key, br#"{"emoji":"x"}"#) }
     }
 
-    fn sending(&self, by: Subject<'static>, parent: u64, guard: Option<Guard<'_>>) -> Vec<u8> {
+    pub(super) fn sending(&self, by: Subject<'static>, parent: u64, guard: Option<Guard<'_>>) -> Vec<u8> {
         encode(Action::Plain(Command::Publish(self.entry(by, parent))), guard)
     }
 
-    fn changing(
+    pub(super) fn changing(
         &self,
         by: Subject<'static>,
         parent: u64,
@@ -179,7 +179,7 @@ impl Harness {
     }
 
     /// Creates ann's room with bob as a member, and returns its epoch.
-    fn create_team(&mut self, kind: RoomKind, guard: Option<Guard<'_>>) -> u64 {
+    pub(super) fn create_team(&mut self, kind: RoomKind, guard: Option<Guard<'_>>) -> u64 {
         let mut list = Vec::new();
         let members = MemberList::encode([("bob", Role::Member)], &mut list).unwrap();
         self.probe(&self.changing(
@@ -192,7 +192,7 @@ impl Harness {
     }
 
     /// Ann's erasure of an entry of bob.
-    fn erasing(&self, epoch: u64, seq: u64, finding: Finding) -> Vec<u8> {
+    pub(super) fn erasing(&self, epoch: u64, seq: u64, finding: Finding) -> Vec<u8> {
         let Publish { tenant, room, user, key, salt, .. } = self.entry(ANN, 0);
         let erase = Erase { tenant, room, user, key, epoch, seq, author: "bob", of: key, salt, now: true };
         encode(Action::Moderate(erase), Some(Guard { finding, ..Guard::default() }))
