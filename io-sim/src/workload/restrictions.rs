@@ -120,6 +120,18 @@ impl ModeratedRoom {
         furthest.machine().is_erasing_user(self.tenant, user, &mut world.blocks_of(home))
     }
 
+    /// Whether a message's author counts as deleted with erasure. The message alone does not show that: the lost nodes have
+    /// usually erased it, and the operator repeats that erasure as a step of its own.
+    fn is_author_erased(self, console: &Console<'_, '_>, message: &Message) -> Option<bool> {
+        let world = &*console.world;
+        let home = *world.cluster.seen.directory.tenant(self.tenant)?.shards.first()?;
+        let primary = console.primary(home).and_then(|place| world.replica(place));
+        let keeps_entries = primary.and_then(|it| {
+            it.machine().deletion_keeps_entries(self.tenant, &message.author, &mut world.blocks_of(home))
+        });
+        Some(self.is_erased(console, message)? && keeps_entries != Some(true))
+    }
+
     fn change_member(
         self,
         console: &mut Console<'_, '_>,
@@ -335,7 +347,7 @@ impl Moderation {
                     self.room.standing(console, &self.spam.author).map(|it| it.role == Role::Banned)
                 }
                 RestrictionKind::Erasure => self.room.is_erased(console, &self.spam),
-                RestrictionKind::UserDeletion => self.room.is_erased(console, &self.farewell),
+                RestrictionKind::UserDeletion => self.room.is_author_erased(console, &self.farewell),
                 kind => unreachable!("only other users get {kind:?}"),
             };
             restrictions.push(acknowledged.describe(holds, old_heads));

@@ -121,6 +121,19 @@ impl Chat {
         source.check().ok().map(|()| deletion.is_some_and(|it| it.erases > 0 && !it.is_done()))
     }
 
+    /// Whether a user's last deletion was one without erasure, for the simulator. `None` if that cannot be read.
+    #[doc(hidden)]
+    pub fn deletion_keeps_entries(
+        &self,
+        tenant: TenantId,
+        user: &str,
+        blocks: &mut dyn Blocks,
+    ) -> Option<bool> {
+        let source = &mut Source::new(blocks);
+        let deletion = self.deletion_of(source, &person_id(tenant, user));
+        source.check().ok().map(|()| deletion.is_some_and(|it| it.erases == 0))
+    }
+
     /// Passes a tenant's rows to `sink`, in order from a [key](UserRow::key) on.
     pub(in crate::chat) fn scan_users(
         &self,
