@@ -64,7 +64,7 @@ pub enum Feed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SessionEvent {
-    /// A room changed: `Appended`, `Trimmed` or `Deleted`.
+    /// A room changed: `Appended`, `Trimmed`, `Unobserved` or `Deleted`.
     History(TeamEvent),
     /// The outbox accepted a message.
     Queued {

@@ -60,6 +60,9 @@ pub enum TeamEvent {
     Receipt { room: String, epoch: u64, seq: u64, chain: Digest, signers: Vec<u16>, voters: usize },
     /// Retention moved the start of a room's history.
     Trimmed { room: String, epoch: u64, first: u64 },
+    /// A replica may have added and removed entries at these positions in one turn, so that they were never reported.
+    #[doc(hidden)]
+    Unobserved { room: String, epoch: u64, seqs: std::ops::Range<u64> },
     /// A room existed at op `after`, and no longer does at op `by`.
     Deleted { room: String, epoch: u64, after: u64, by: u64 },
     /// An entry reached a user. A push has the epoch of its subscription.

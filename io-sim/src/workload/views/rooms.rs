@@ -21,11 +21,18 @@ pub(super) type Firsts = BTreeMap<&'static str, u64>;
 pub(super) struct Rooms {
     /// The op at which each replica was last inspected.
     inspected: BTreeMap<Place, u64>,
+    /// The end of each room at a replica's last inspection.
+    ends: BTreeMap<(Place, &'static str), RoomEnd>,
     /// By name and epoch.
     known: BTreeMap<(&'static str, u64), Incarnation>,
     chains: BTreeSet<[u8; 32]>,
     /// The entries of each room's newest incarnation, from which steps choose their targets.
     entries: BTreeMap<&'static str, Vec<Entry>>,
+}
+
+struct RoomEnd {
+    epoch: u64,
+    head: u64,
 }
 
 #[derive(Default)]
@@ -61,7 +68,10 @@ impl Rooms {
         let shard = world.shard_at(place);
         let chat = replica.machine();
         for name in ROOMS {
-            let Some(room) = chat.room(TENANT, name) else { continue };
+            let room = chat.room(TENANT, name);
+            events.extend(self.find_unobserved(place, name, room.as_ref()));
+
+            let Some(room) = room else { continue };
             if room.first <= room.head && !self.chains.contains(&room.chain.0) {
                 events.extend(self.read_new_entries(world, shard, chat, name));
             }
@@ -69,6 +79,23 @@ impl Rooms {
         }
         events.extend(self.find_deletions(world, shard, chat, state.commit));
         events
+    }
+
+    /// The positions after a replica's previous head that it has removed since.
+    fn find_unobserved(
+        &mut self,
+        place: Place,
+        name: &'static str,
+        room: Option<&RoomView<'_>>,
+    ) -> Option<TeamEvent> {
+        let before = match room {
+            Some(room) => self.ends.insert((place, name), RoomEnd { epoch: room.epoch, head: room.head })?,
+            None => self.ends.remove(&(place, name))?,
+        };
+
+        let first = room.filter(|it| it.epoch == before.epoch).map_or(u64::MAX, |it| it.first);
+        let seqs = before.head + 1..first;
+        (!seqs.is_empty()).then(|| TeamEvent::Unobserved { room: name.into(), epoch: before.epoch, seqs })
     }
 
     fn read_new_entries(

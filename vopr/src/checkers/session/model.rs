@@ -1,6 +1,7 @@
 //! The history of the applications' rooms, as replicas first executed it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use io_sim::observe::history::teams::TeamEvent;
 use tigerchat_core::client::EntryKind;
@@ -10,6 +11,8 @@ use tigerchat_core::client::EntryKind;
 pub(super) struct Room {
     /// After a fork, a position has a body on each side.
     bodies: BTreeMap<u64, Vec<String>>,
+    /// The positions at which a replica may have had an entry that was not reported.
+    unobserved: Vec<Range<u64>>,
     pub(super) head: u64,
     /// Retention has removed the entries below this one.
     pub(super) first: u64,
@@ -30,7 +33,7 @@ impl Room {
             return true;
         }
 
-        let is_excused = is_forked && may_be_unreported;
+        let is_excused = is_forked && may_be_unreported && self.unobserved.iter().any(|it| it.contains(&seq));
         if is_excused {
             crate::exceptions::note("unreported-entry-of-fork");
         }
@@ -58,6 +61,9 @@ impl Rooms {
             TeamEvent::Trimmed { room, epoch, first } => {
                 let room = self.get(room, *epoch);
                 (room.first, room.head) = (*first, room.head.max(first - 1));
+            }
+            TeamEvent::Unobserved { room, epoch, seqs } => {
+                self.get(room, *epoch).unobserved.push(seqs.clone())
             }
             TeamEvent::Deleted { room, epoch, .. } => self.get(room, *epoch).is_deleted = true,
             _ => {}
@@ -115,11 +121,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reported_entry_excludes_another_unless_one_side_of_a_fork_has_removed_its_position() {
+    fn a_reported_entry_excludes_another_unless_one_side_of_a_fork_was_not_observed_there() {
         let mut room = Room { bodies: [(1, vec!["a".into()])].into(), ..Room::default() };
         assert!(!room.may_hold(1, "b", true));
 
         room.is_deleted = true;
+        room.unobserved.push(2..u64::MAX);
+        assert!(!room.may_hold(1, "b", true));
+
+        room.unobserved.push(1..2);
         assert!(!room.may_hold(1, "b", false));
         assert!(room.may_hold(1, "b", true));
     }
