@@ -9,7 +9,7 @@ use super::Loss;
 use crate::call::{Call, Login, Token};
 use crate::generator::LONG_NAME;
 use crate::json::Members as _;
-use crate::state::{Entry, MEMBER, MESSAGE, Role, Room, SECOND, State};
+use crate::state::{ERASURE, Entry, MEMBER, MESSAGE, Role, Room, SECOND, State};
 use crate::{Verdict, require};
 
 /// Stands for the operator in place of a client's index.
@@ -98,7 +98,9 @@ impl Loss {
             "room_delete" => is_deleted && call.members.number("through") <= kept.head(),
             "erase" => {
                 let seq = call.members.number("seq");
-                seq <= kept.head() && (is_deleted || lost.any(|room| room.erased.contains(&seq)))
+                seq <= kept.head()
+                    && !self.was_erased_again(call, kept)
+                    && (is_deleted || lost.any(|room| room.erased.contains(&seq)))
             }
             "room_update" => lost.any(|room| room.settings != kept.settings),
             _ if call.gives("muted") => {
@@ -110,6 +112,14 @@ impl Loss {
                     && lost.any(|room| room.standing(user).role.name() == call.text("role"))
             }
         }
+    }
+
+    /// Whether the operator's plan could see that a client had erased the entry.
+    fn was_erased_again(&self, call: &Call, kept: &Room) -> bool {
+        let seq = call.members.number("seq").to_string();
+        let room = self.witness.as_ref().and_then(|it| same_room(&it.before_plan, call.room(), kept.epoch));
+        let mut entries = room.into_iter().flat_map(|room| room.entries.iter());
+        entries.any(|it| it.kind == ERASURE && it.author != call.user() && it.body["erased"] == seq)
     }
 
     /// Whether the operator's plan could see that somebody else had set the field since the fork.

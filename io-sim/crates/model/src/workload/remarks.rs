@@ -61,6 +61,9 @@ impl Workload {
                 self.covered.insert(call.method.into());
                 self.generator.note_success(call);
                 self.remarks.push(Remark::Succeeded(call.method));
+                if self.setup.upgrades && call.gives("parent") {
+                    self.excuse("reply-only-to-message");
+                }
             }
             Seen::Answered(_, Answer { outcome: Err(error), .. }) => {
                 self.covered.insert(format!("error.{}", error.text("name")));
