@@ -196,7 +196,13 @@ impl Memtable {
     /// Looks up a message by key.
     #[must_use]
     pub fn get(&self, key: Key) -> Option<Record<'_>> {
-        let (first, _) = self.ends(key.room)?;
+        let (first, last) = self.ends(key.room)?;
+        // Inboxes ask for the newest message, which needs no walk along the links.
+        let newest = record_at(&self.arena, last);
+        if key.seq >= newest.seq {
+            return (key.seq == newest.seq).then_some(newest);
+        }
+
         let before = key.seq.checked_sub(record_at(&self.arena, first).seq)?;
         let steps = before % u64::from(STRIDE);
         let indexed = Key { seq: key.seq - steps, ..key };

@@ -152,7 +152,9 @@ impl Page {
             }
 
             // One search of the runs serves all blocks of the page.
-            if segments.is_empty() {
+            if segments.is_empty() && self.left == 1 {
+                segments.extend(view.tree.holder(key));
+            } else if segments.is_empty() {
                 view.tree.segments(self.room, |segment| segments.push(segment));
             }
             let begun = segments.iter().filter(|segment| segment.first <= seq);

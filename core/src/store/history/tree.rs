@@ -143,15 +143,27 @@ impl Tree {
         oldest
     }
 
-    /// The segment that holds this message, if it is on disk.
-    fn holder(&self, key: Key) -> Option<Segment<'_>> {
-        let mut best: Option<Segment<'_>> = None;
+    /// The segment that holds this message, if it is on disk. The search begins at the newest run and ends at the
+    /// holder, so a recent message costs the same however many older runs there are.
+    pub(super) fn holder(&self, key: Key) -> Option<Segment<'_>> {
+        let found = self.levels.iter().find_map(|level| level.holder(key));
+        debug_assert_eq!(
+            found.map(|segment| segment.first),
+            self.latest_start(key),
+            "a room starts later in newer runs"
+        );
+        found
+    }
+
+    /// The highest sequence up to the key's at which any segment of its room starts.
+    fn latest_start(&self, key: Key) -> Option<u64> {
+        let mut latest = None;
         self.segments(key.room, |segment| {
-            if segment.first <= key.seq && best.is_none_or(|best| best.first < segment.first) {
-                best = Some(segment);
+            if segment.first <= key.seq {
+                latest = latest.max(Some(segment.first));
             }
         });
-        best
+        latest
     }
 
     /// The block that holds this message if it is on disk, and the room's first valid sequence
@@ -423,6 +435,28 @@ fn swept_together(runs: &[Run], (dead, cut): (u64, u64), fan_out: usize, most: u
 /// The maximum number of intervals in a run of this level, unless a sweep combined several runs.
 fn intervals_of_run(level: usize, fan_out: usize) -> u64 {
     (fan_out as u64).saturating_pow(level as u32)
+}
+
+impl Level {
+    /// This level's newest segment that starts at or before the key.
+    fn holder(&self, key: Key) -> Option<Segment<'_>> {
+        let mut best = self.runs.iter().rev().find_map(|run| {
+            let first = run.first_of(key.room).filter(|first| *first <= key.seq)?;
+            Some(Segment { run, first, until: Key::END })
+        });
+
+        // A merge has the level's oldest runs, but a sweep can have any.
+        if let Some(job) = &self.job
+            && (best.is_none() || job.purpose != Purpose::Merge)
+        {
+            segments_of_job(job, key.room, &mut |segment| {
+                if segment.first <= key.seq && best.is_none_or(|best| best.first < segment.first) {
+                    best = Some(segment);
+                }
+            });
+        }
+        best
+    }
 }
 
 impl Input {
