@@ -6,6 +6,8 @@
 
 pub use tigerchat_protocol::key::Key;
 pub use tigerchat_protocol::names::{ROOM_NAME_MAX, USER_NAME_MAX};
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::codec::{Malformed, Put, Reader};
 use super::entry::Digest;
@@ -359,46 +361,55 @@ const EVENT_OPENED: u8 = 3;
 /// An erased message, whose body field holds the digest.
 const EVENT_ERASED: u8 = 4;
 
+/// The part of a message's event between its names and its content. It is written and read with one bounds check.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct FixedFields {
+    epoch: U64,
+    seq: U64,
+    op: U64,
+    index: U32,
+    time: U64,
+    key: [u8; 16],
+    kind: u8,
+    parent: U64,
+    chain: [u8; 32],
+    salt: [u8; 16],
+    content_len: U32,
+}
+
 impl<'a> MessageEvent<'a> {
     #[must_use]
     pub fn size(&self) -> usize {
         let names = 1 + self.room.len() + 1 + self.author.len() + 1 + self.content_type.len();
-        4 + 1
-            + 4
-            + names
-            + 8
-            + 8
-            + 8
-            + 4
-            + 8
-            + 16
-            + 1
-            + 8
-            + 32
-            + 16
-            + 4
-            + self.content().len()
-            + self.thread.size()
+        4 + 1 + 4 + names + size_of::<FixedFields>() + self.content().len() + self.thread.size()
     }
 
     /// Encodes its event, without the length.
     pub(super) fn encode_fields(&self, out: &mut impl Put) -> Result<(), Full> {
-        out.put_u8(if self.erased.is_some() { EVENT_ERASED } else { EVENT_MESSAGE })?;
-        out.put_u32(self.tenant.0)?;
+        let kind = if self.erased.is_some() { EVENT_ERASED } else { EVENT_MESSAGE };
+        let [a, b, c, d] = self.tenant.0.to_le_bytes();
+        out.put(&[kind, a, b, c, d])?;
         out.put_short(self.room.as_bytes())?;
         out.put_short(self.author.as_bytes())?;
         out.put_short(self.content_type.as_bytes())?;
-        out.put_u64(self.epoch)?;
-        out.put_u64(self.seq)?;
-        out.put_u64(self.op)?;
-        out.put_u32(self.index)?;
-        out.put_u64(self.time)?;
-        out.put(&self.key.0)?;
-        out.put_u8(self.kind)?;
-        out.put_u64(self.parent)?;
-        out.put(&self.chain.0)?;
-        out.put(&self.salt)?;
-        out.put_long(self.content())?;
+
+        let content = self.content();
+        let fixed = FixedFields {
+            epoch: self.epoch.into(),
+            seq: self.seq.into(),
+            op: self.op.into(),
+            index: self.index.into(),
+            time: self.time.into(),
+            key: self.key.0,
+            kind: self.kind,
+            parent: self.parent.into(),
+            chain: self.chain.0,
+            salt: self.salt,
+            content_len: u32::try_from(content.len()).map_err(|_| Full)?.into(),
+        };
+        out.put(fixed.as_bytes())?;
+        out.put(content)?;
         self.thread.encode(out)
     }
 
@@ -451,11 +462,13 @@ impl<'a> RoomEvent<'a> {
         let event = match kind {
             EVENT_MESSAGE | EVENT_ERASED => {
                 let is_erased = kind == EVENT_ERASED;
-                let (author, content_type) = (fields.short_str()?, fields.short_str()?);
-                let (epoch, seq, op, index) = (fields.u64()?, fields.u64()?, fields.u64()?, fields.u32()?);
-                let (time, key) = (fields.u64()?, Key(fields.array()?));
-                let (kind, parent) = (fields.u8()?, fields.u64()?);
-                let (chain, salt, content) = (Digest(fields.array()?), fields.array()?, fields.long()?);
+                let author = fields.short_str()?;
+                let content_type = fields.short_str_likely(JSON)?;
+                let fixed = fields.take(size_of::<FixedFields>())?;
+                let fixed = FixedFields::ref_from_bytes(fixed).map_err(|_| Malformed)?;
+                let salt = fixed.salt;
+                let content = fields.take(fixed.content_len.get() as usize)?;
+
                 let (erased, body) = if is_erased {
                     let digest = content.try_into().map_err(|_| Malformed)?;
                     (Some(Digest(digest)).filter(|_| salt == [0; 16]).ok_or(Malformed).map(Some)?, &[][..])
@@ -466,16 +479,16 @@ impl<'a> RoomEvent<'a> {
                 Self::Message(MessageEvent {
                     tenant,
                     room,
-                    epoch,
-                    seq,
-                    op,
-                    index,
-                    time,
+                    epoch: fixed.epoch.get(),
+                    seq: fixed.seq.get(),
+                    op: fixed.op.get(),
+                    index: fixed.index.get(),
+                    time: fixed.time.get(),
                     author,
-                    key,
-                    kind,
-                    parent,
-                    chain,
+                    key: Key(fixed.key),
+                    kind: fixed.kind,
+                    parent: fixed.parent.get(),
+                    chain: Digest(fixed.chain),
                     salt,
                     content_type,
                     body,

@@ -80,6 +80,17 @@ impl<'a> Reader<'a> {
         core::str::from_utf8(self.short()?).map_err(|_| Malformed)
     }
 
+    /// Like [`Self::short_str`]. Comparing with the `likely` text costs far less than validating UTF-8.
+    #[inline(always)]
+    pub(crate) fn short_str_likely(&mut self, likely: &'a str) -> Result<&'a str, Malformed> {
+        let bytes = self.short()?;
+        if bytes == likely.as_bytes() {
+            Ok(likely)
+        } else {
+            core::str::from_utf8(bytes).map_err(|_| Malformed)
+        }
+    }
+
     /// Reads bytes with a four-byte length prefix.
     pub fn long(&mut self) -> Result<&'a [u8], Malformed> {
         let len = self.u32()?;

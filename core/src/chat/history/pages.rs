@@ -21,7 +21,8 @@ use super::budget::{BlockBudget, or_partial};
 use crate::chat::answer::{Page, begin, refuse};
 use crate::chat::ids::{Position, RoomId};
 use crate::chat::rows::messages::Summary;
-use crate::chat::tables::{HAS_THREADS, lane, number, records, room_of};
+use crate::chat::tables::records::{self, RoomFields};
+use crate::chat::tables::{HAS_THREADS, lane, number};
 use crate::chat::{Chat, NEVER_FULL, legacy};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
@@ -315,11 +316,15 @@ impl Timeline {
             nested.map(|at| (Position(*at), chat.summary(source, self.room.at(Position(*at))))).collect()
         })?;
 
+        let room = RoomFields::of(&chat.forest, self.room);
         for (nth, seq) in replies.iter().copied().enumerate() {
             let mut is_put = false;
             let mut put = |record: &Record<'_>| {
-                is_put =
-                    put(event(chat, record, threads.get(nth..=nth).unwrap_or_default())?, page, leg.reserved);
+                is_put = put(
+                    event(chat, &room, record, threads.get(nth..=nth).unwrap_or_default())?,
+                    page,
+                    leg.reserved,
+                );
                 Ok(is_put)
             };
 
@@ -349,6 +354,11 @@ impl Timeline {
         page: &mut Page<'_>,
     ) -> Result<u64, Unanswered> {
         let Leg { from, direction, limit, until, reserved } = leg;
+        if limit == 0 {
+            return Ok(0);
+        }
+
+        let room = RoomFields::of(&chat.forest, self.room);
         let mut count = 0_u32;
         let mut left = limit;
         let mut last = Vec::new();
@@ -361,7 +371,7 @@ impl Timeline {
             let mut step = step;
             let mut threads = Vec::new();
 
-            if step > 0 && chat.may_have(self.room, HAS_THREADS) {
+            if chat.may_have(self.room, HAS_THREADS) {
                 step = step.min(COVERED_MAX);
                 let low = if direction == Direction::Up { from } else { from.saturating_sub(step.into()) };
                 threads = budget.rows(|source| {
@@ -372,7 +382,7 @@ impl Timeline {
             let entries = reader::Page::new(self.number(chat), from, direction, step, self.first, until - 1);
             self.read(chat, entries, budget, &mut |record| {
                 let is_counted = self.counted == Counted::Entries || records::is_message(record);
-                let mut event = event(chat, record, &threads)?;
+                let mut event = event(chat, &room, record, &threads)?;
                 event.message.body = if is_counted { event.body } else { &[] };
                 let is_left_out = !is_counted && count > 0;
                 let is_put = left > 0
@@ -438,13 +448,13 @@ impl Timeline {
 /// A record with the state of its thread.
 fn event<'a>(
     chat: &'a Chat,
+    room: &RoomFields<'a>,
     record: &Record<'a>,
     threads: &[(Position, Summary)],
 ) -> Result<Entry<'a>, Malformed> {
-    let mut event = records::entry(&chat.forest, record)?;
-    let id = room_of(&chat.forest, record.room).ok_or(Malformed)?;
+    let mut event = records::entry_in(&chat.forest, room, record)?;
     let base = record.seq - event.seq;
-    if let Some((_, thread)) = chat.legacy.threads.find(&chat.forest, id, record.seq) {
+    if let Some((_, thread)) = chat.legacy.threads.find(&chat.forest, room.id, record.seq) {
         event.message.thread.replies = thread.count.get();
         event.message.thread.last_reply = thread.last.get() - base;
     } else if let Ok(at) = threads.binary_search_by_key(&Position(record.seq), |(position, _)| *position) {

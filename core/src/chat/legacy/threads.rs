@@ -50,6 +50,11 @@ impl Threads {
 
     /// The thread under this parent, if it has replies.
     pub(crate) fn find(&self, forest: &Forest, room: RoomId, parent: u64) -> Option<(u32, ThreadRow)> {
+        // A page asks for each of its messages, and a probe of the index is a CPU cache miss.
+        if self.len() == 0 {
+            return None;
+        }
+
         let is = |slot| {
             ThreadRow::get(forest, slot)
                 .is_some_and(|thread| (RoomId(thread.room.get()), thread.parent.get()) == (room, parent))

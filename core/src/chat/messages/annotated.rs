@@ -37,16 +37,22 @@ impl Chat {
         blocks: &mut dyn Blocks,
         answer: &mut dyn PutAnswer,
     ) -> Result<(), Unanswered> {
+        let paging = Paging { blocks_max: BLOCKS_MAX - FOR_EDITS as u32, counted: Counted::Messages, order };
+        let left = answer.remaining() / 2;
+        // Without edits and reactions the first attempt fits, so it needs no copy.
+        if !self.may_have(id, HAS_PARTS) && self.legacy.annotations.len() == 0 {
+            return pages::answer(self, id, paging, query, blocks, &mut Bounded { answer, left });
+        }
+
         let base = self.base(id);
         let mut limit = query.limit;
         let mut shown = REACTIONS_SHOWN;
         loop {
-            let mut page = Bounded(Vec::new(), answer.remaining() / 2);
-            let paging =
-                Paging { blocks_max: BLOCKS_MAX - FOR_EDITS as u32, counted: Counted::Messages, order };
-            pages::answer(self, id, paging, &PageQuery { limit, ..*query }, blocks, &mut page)?;
+            let mut page = Vec::<u8>::new();
+            let mut bounded = Bounded { answer: &mut page, left };
+            pages::answer(self, id, paging, &PageQuery { limit, ..*query }, blocks, &mut bounded)?;
 
-            let mut reader = Reader::new(&page.0);
+            let mut reader = Reader::new(&page);
             AnswerHead::decode(&mut reader)?;
 
             let mut positions = Vec::new();
@@ -63,10 +69,10 @@ impl Chat {
             annotated.iter().filter_map(|it| it.edit).for_each(|edit| needed.add(self, id, edit));
             if needed.0.len() <= FOR_EDITS {
                 for message in annotated {
-                    message.encode(self, id, blocks, &mut page.0).inspect_err(|_| needed.announce(blocks))?;
+                    message.encode(self, id, blocks, &mut page).inspect_err(|_| needed.announce(blocks))?;
                 }
-                if page.0.len() <= answer.remaining() {
-                    answer.put(&page.0).expect("it fits");
+                if page.len() <= answer.remaining() {
+                    answer.put(&page).expect("it fits");
                     return Ok(());
                 }
             }
@@ -138,27 +144,27 @@ impl Annotated {
     }
 }
 
-/// An answer in memory with a limit on its size.
-struct Bounded(Vec<u8>, usize);
+/// An answer with a lower limit on its size.
+struct Bounded<'a> {
+    answer: &'a mut dyn PutAnswer,
+    left: usize,
+}
 
-impl PutAnswer for Bounded {
+impl PutAnswer for Bounded<'_> {
     fn remaining(&self) -> usize {
-        self.1 - self.0.len()
+        self.left
     }
 
     fn put(&mut self, bytes: &[u8]) -> Result<(), Full> {
-        if bytes.len() > self.remaining() {
-            return Err(Full);
-        }
-        self.0.extend_from_slice(bytes);
-        Ok(())
+        self.left = self.left.checked_sub(bytes.len()).ok_or(Full)?;
+        self.answer.put(bytes)
     }
 
     fn patch(&mut self, at: usize, bytes: &[u8]) {
-        self.0.patch(at, bytes);
+        self.answer.patch(at, bytes);
     }
 
     fn len(&self) -> usize {
-        self.0.len()
+        self.answer.len()
     }
 }

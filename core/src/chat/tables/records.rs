@@ -14,8 +14,9 @@ use crate::chat::names::is_long_name;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::store::history::record::{RECORD_HEAD, Record, State};
+use crate::types::TenantId;
 use crate::wire::chat::{
-    CONTENT_TYPE_MAX, KIND_MESSAGE, Key, MessageEvent, SHORT_NAME_MAX, Thread, USER_NAME_MAX,
+    CONTENT_TYPE_MAX, JSON, KIND_MESSAGE, Key, MessageEvent, SHORT_NAME_MAX, Thread, USER_NAME_MAX,
 };
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
@@ -147,15 +148,44 @@ pub(crate) fn event<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Messa
     entry(forest, record).map(|entry| entry.message)
 }
 
-/// The same with its origin.
+/// Decodes a history record into a message with its origin.
 pub(crate) fn entry<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Entry<'a>, Malformed> {
+    let id = room_of(forest, record.room).ok_or(Malformed)?;
+    entry_in(forest, &RoomFields::of(forest, id), record)
+}
+
+/// The fields that all entries of a room share. A page looks them up once.
+pub(crate) struct RoomFields<'a> {
+    pub(crate) id: RoomId,
+    tenant: TenantId,
+    name: &'a str,
+    epoch: u64,
+    base: u64,
+}
+
+impl<'a> RoomFields<'a> {
+    pub(crate) fn of(forest: &'a Forest, id: RoomId) -> Self {
+        let room = super::room(forest, id);
+        let name = super::room_name(forest, id);
+        Self { id, tenant: room.tenant, name, epoch: room.epoch, base: super::base(forest, id) }
+    }
+}
+
+/// Like [`entry`], for a record of this room.
+pub(crate) fn entry_in<'a>(
+    forest: &'a Forest,
+    room: &RoomFields<'a>,
+    record: &Record<'a>,
+) -> Result<Entry<'a>, Malformed> {
+    debug_assert!(room_of(forest, record.room) == Some(room.id), "the record is of this room");
+
     let mut meta = Reader::new(record.meta);
     let op = meta.u64()?;
     let index = meta.u32()?;
     let key = Key(meta.array()?);
     let kind = meta.u8()?;
     let author = meta.short_str()?;
-    let content_type = meta.short_str()?;
+    let content_type = meta.short_str_likely(JSON)?;
     let provenance = take_provenance(&mut meta);
 
     // A record written before threads existed may have a parent but no thread number.
@@ -177,13 +207,11 @@ pub(crate) fn entry<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Entry
         State::Anchor => return Err(Malformed),
     };
 
-    let id = room_of(forest, record.room).ok_or(Malformed)?;
-    let room = super::room(forest, id);
     let message = MessageEvent {
         tenant: room.tenant,
-        room: super::room_name(forest, id),
+        room: room.name,
         epoch: room.epoch,
-        seq: record.seq.checked_sub(super::base(forest, id)).ok_or(Malformed)?,
+        seq: record.seq.checked_sub(room.base).ok_or(Malformed)?,
         op,
         index,
         time: record.time,
@@ -199,7 +227,7 @@ pub(crate) fn entry<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Entry
         erased,
     };
 
-    Ok(Entry { message, origin: provenance.and_then(|it| named(forest, id, it)) })
+    Ok(Entry { message, origin: provenance.and_then(|it| named(forest, room.id, it)) })
 }
 
 /// An origin with the name of its region.

@@ -13,6 +13,7 @@ use crate::chat::rows::global::MergedEntry;
 use crate::chat::rows::packed::Packed as _;
 use crate::chat::state::Chat;
 use crate::chat::tables::HAS_THREADS;
+use crate::chat::tables::records::RoomFields;
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::Direction;
@@ -155,6 +156,7 @@ impl Timeline {
         page: &mut Page<'_>,
         reserved: usize,
     ) -> Result<bool, Unanswered> {
+        let room = RoomFields::of(&chat.forest, self.room);
         let cursor = |position| ascending(chat, self.room, position, position, 1);
         for (nth, &(position, is_counted)) in half.entries.iter().enumerate() {
             let has_threads = chat.may_have(self.room, HAS_THREADS);
@@ -164,7 +166,7 @@ impl Timeline {
                     .then(|| (Position(position), chat.summary(source, self.room.at(Position(position)))))
             })?;
             let read = self.read(chat, cursor(position), budget, &mut |record| {
-                let mut entry = event(chat, record, thread.as_slice())?;
+                let mut entry = event(chat, &room, record, thread.as_slice())?;
                 entry.message.body = if is_counted { entry.body } else { &[] };
                 is_put = put(entry, page, reserved);
                 Ok(false)
