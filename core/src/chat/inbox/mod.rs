@@ -10,7 +10,8 @@ use super::history::budget::{BLOCKS_MAX, Needed};
 use super::ids::{Person, Position, RoomId};
 use super::messages::annotated::Annotated;
 use super::rows::messages::Summary;
-use super::tables::{self, HAS_PARTS, records};
+use super::tables::records::{self, RoomFields};
+use super::tables::{self, HAS_PARTS};
 use super::{Chat, NEVER_FULL, history, matches_pattern};
 use crate::machine::Unanswered;
 use crate::pool::Full;
@@ -23,6 +24,12 @@ use crate::wire::rooms::{InboxItem, Membership, RoomKind};
 
 /// Sixteen users, and the one who opened their room.
 const DIRECT_USERS_MAX: usize = 17;
+/// One block for a room's last message, and one for its edit.
+const BLOCKS_PER_ROOM: usize = 2;
+/// Enough bytes for a typical room in an answer.
+const ROOM_BYTES: usize = 1000;
+/// Enough bytes for a typical [`ShownRoom::rest`].
+const REST_BYTES: usize = 64;
 
 /// A request for a page of a user's inbox.
 #[derive(Clone, Copy)]
@@ -34,6 +41,24 @@ pub(super) struct InboxQuery<'a> {
     /// The rooms that the user's token allows. With them, the answer also names the users of direct rooms.
     pub(super) patterns: Option<&'a str>,
     pub(super) is_hidden: bool,
+}
+
+/// A room of the page, with all that comes from rows.
+struct ShownRoom {
+    id: RoomId,
+    time: u64,
+    state: Membership,
+    last: Option<Annotated>,
+    /// The encoded fields that follow the last message.
+    rest: Vec<u8>,
+}
+
+impl ShownRoom {
+    fn add_blocks(&self, chat: &Chat, needed: &mut Needed) {
+        if let Some(last) = &self.last {
+            last.edit.into_iter().chain([last.position]).for_each(|at| needed.add(chat, self.id, at));
+        }
+    }
 }
 
 /// Lists a user's rooms, beginning with the room that has the latest message.
@@ -48,6 +73,9 @@ pub(super) fn answer(
     let mut source = Source::new(blocks);
     let all = chat.rooms_of(&mut source, Person { tenant, user }, RoomId(0), usize::MAX);
     let own = chat.personal_rooms(&mut source, Person { tenant, user }, RoomId(0));
+    let personal = |source: &mut Source<'_>, id: RoomId, state: &Membership| {
+        own.binary_search(&id).ok().map(|_| chat.shown_personal(source, id, user, state))
+    };
 
     source.check()?;
     for (at, (id, member)) in all.iter().enumerate() {
@@ -60,8 +88,7 @@ pub(super) fn answer(
 
         let time = chat.details(id).last_time.get().max(row.joined.get());
         let state = chat.membership(id, Some(member));
-        let personal = own.binary_search(&id).map(|_| chat.shown_personal(&mut source, id, user, &state));
-        let badge = personal.map(|it| it.badge(&state)).unwrap_or_default();
+        let badge = personal(&mut source, id, &state).map(|it| it.badge(&state)).unwrap_or_default();
 
         if !badge.is_hidden && !badge.is_silenced {
             totals = [totals[0].saturating_add(state.unread()), totals[1] + badge.mentions];
@@ -72,46 +99,71 @@ pub(super) fn answer(
     }
 
     rooms.sort_unstable_by(|a, b| b.cmp(a));
+    let wanted = rooms.len().min(limit as usize);
+    // Counting blocks takes a search of the runs for each room, which a short page can do without.
+    let counts_blocks = wanted * BLOCKS_PER_ROOM > BLOCKS_MAX as usize;
     let mut needed = Needed::default();
-    let mut shown = Vec::new();
-    for &(time, at) in rooms.iter().take(limit as usize) {
-        if needed.0.len() + 2 > BLOCKS_MAX as usize {
+    let mut shown = Vec::with_capacity(wanted);
+    for &(time, at) in &rooms[..wanted] {
+        if needed.0.len() + BLOCKS_PER_ROOM > BLOCKS_MAX as usize {
             break;
         }
 
         let id = all[at].0;
         let last = if chat.withholds(id) { None } else { last_of(chat, &mut source, id) };
-        last.iter()
-            .flat_map(|last| last.edit.into_iter().chain([last.position]))
-            .for_each(|at| needed.add(chat, id, at));
-
         let state = chat.membership(id, Some(&all[at].1));
         let mut rest = Vec::new();
         if patterns.is_some() {
+            rest.reserve(REST_BYTES);
             put_users(chat, &mut source, id, &mut rest).expect(NEVER_FULL);
-            chat.shown_personal(&mut source, id, user, &state).encode(&mut rest).expect(NEVER_FULL);
+            personal(&mut source, id, &state).unwrap_or_default().encode(&mut rest).expect(NEVER_FULL);
             rest.push(chat.details(id).is_encrypted().into());
         }
 
-        shown.push((time, id, state, last, rest));
+        let room = ShownRoom { id, time, state, last, rest };
+        if counts_blocks {
+            room.add_blocks(chat, &mut needed);
+        }
+        shown.push(room);
     }
 
     source.check()?;
-    for (time, id, state, annotated, mut rest) in shown {
-        let mut last = Vec::new();
-        if let Some(annotated) = annotated {
-            last_message(chat, id, &annotated, blocks, &mut last).inspect_err(|_| needed.announce(blocks))?;
+    put_rooms(chat, &shown, blocks, &mut page).inspect_err(|_| {
+        if !counts_blocks {
+            shown.iter().for_each(|room| room.add_blocks(chat, &mut needed));
         }
-        let item = item_of(chat, id, time, state, !last.is_empty());
-        last.append(&mut rest);
-        if !page.put_with(|out| item.encode(out).map(|()| out.append(&mut last))) {
-            break;
-        }
-    }
+        needed.announce(blocks);
+    })?;
 
     page.set_numbers(totals);
     let more = (page.count as usize) < rooms.len();
     page.finish_both(more, patterns.is_some());
+    Ok(())
+}
+
+/// Appends rooms with their last messages, as many as fit.
+fn put_rooms(
+    chat: &Chat,
+    rooms: &[ShownRoom],
+    blocks: &mut dyn Blocks,
+    page: &mut Page<'_>,
+) -> Result<(), Unanswered> {
+    let mut bytes = Vec::with_capacity(ROOM_BYTES);
+    for room in rooms {
+        bytes.clear();
+        if let Some(last) = &room.last {
+            last_message(chat, room.id, last, blocks, &mut bytes)?;
+        }
+
+        // The item comes first in the answer, but depends on whether a message was found.
+        let item = item_of(chat, room.id, room.time, room.state, !bytes.is_empty());
+        bytes.extend_from_slice(&room.rest);
+        let item_at = bytes.len();
+        item.encode(&mut bytes).expect(NEVER_FULL);
+        if !page.put([&bytes[item_at..], &bytes[..item_at]]) {
+            break;
+        }
+    }
     Ok(())
 }
 
@@ -156,7 +208,7 @@ fn last_message(
     out: &mut Vec<u8>,
 ) -> Result<(), Unanswered> {
     history::read_one(chat, id, last.position.0, blocks, |record| {
-        let message = records::entry(&chat.forest, record)?;
+        let message = records::entry_in(&chat.forest, &RoomFields::of(&chat.forest, id), record)?;
         if message.kind == KIND_MESSAGE {
             message.encode(out).expect(NEVER_FULL);
         }

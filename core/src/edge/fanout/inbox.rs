@@ -240,11 +240,11 @@ impl Inboxes {
     }
 
     /// Notes the rooms that a client has listed as of `op`, so that the end of each membership is pushed.
-    pub(crate) fn on_listing(&mut self, user: &User, rooms: &[&str], op: u64) {
+    pub(crate) fn on_listing<'a>(&mut self, user: &User, rooms: impl Iterator<Item = &'a str>, op: u64) {
         let Some(tenant) = self.tenants.get_mut(&user.tenant) else { return };
         let Some(inbox) = tenant.users.get_mut(&user.name) else { return };
 
-        for &room in rooms {
+        for room in rooms {
             if !inbox.rooms.get(room).is_some_and(|own| own.state.role.is_member()) {
                 inbox.only_listed.insert(room.into(), op);
             }

@@ -8,7 +8,9 @@ use core::cmp::Reverse;
 use core::time::Duration;
 
 use super::Call;
-use crate::edge::api::{Consistency, InboxPage, InboxRange, InboxRoom, Reply, ReplyTo, Right, Served};
+use crate::edge::api::{
+    Consistency, InboxPage, InboxRange, InboxRoom, PAGE_MAX, Reply, ReplyTo, Right, Served,
+};
 use crate::edge::auth::User;
 use crate::edge::codec::documents;
 use crate::edge::connections::Connections;
@@ -81,6 +83,7 @@ impl Call<'_> {
             now,
             ..InboxPage::default()
         };
+        page.rooms.reserve(head.count.min(PAGE_MAX) as usize);
         for _ in 0..head.count {
             let room = decode_room(self.upstream.id, &head, &mut items).map_err(|_| ErrorCode::Internal)?;
             page.oldest = Some(room.item.time);
@@ -90,12 +93,10 @@ impl Call<'_> {
     }
 }
 
-/// The names of the rooms in a shard's page.
-pub(crate) fn listed_rooms<'a>(shard: ShardId, page: &Answer<'a>) -> Vec<&'a str> {
-    let mut items = page.items.clone();
-    core::iter::from_fn(|| decode_room(shard, &page.head, &mut items).ok())
+/// The names of the rooms in a shard's page, which is decoded only as far as they are taken.
+pub(crate) fn listed_rooms<'a>(shard: ShardId, mut page: Answer<'a>) -> impl Iterator<Item = &'a str> {
+    core::iter::from_fn(move || decode_room(shard, &page.head, &mut page.items).ok())
         .map(|room| room.item.room)
-        .collect()
 }
 
 fn decode_room<'a>(

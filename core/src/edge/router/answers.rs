@@ -75,7 +75,8 @@ impl Edge {
             _ => None,
         };
         if let Some(user) = user {
-            self.shards.get_mut(shard).inboxes.on_listing(user, &listed_rooms(shard, answer), answer.commit);
+            let rooms = listed_rooms(shard, answer.clone());
+            self.shards.get_mut(shard).inboxes.on_listing(user, rooms, answer.commit);
         }
     }
 
