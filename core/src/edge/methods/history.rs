@@ -57,6 +57,11 @@ impl Call<'_> {
         {
             messages.push(message);
         }
+
+        // Older messages arrive in descending order, which is the worst case of sorting a short slice.
+        if messages.first().map(|first| first.seq) > messages.last().map(|last| last.seq) {
+            messages.reverse();
+        }
         messages.sort_unstable_by_key(|it| {
             it.origin
                 .filter(|_| is_merged)
