@@ -213,6 +213,11 @@ pub trait Clock {
 /// Sends frames between replicas and edges. It is bounded, never blocks and may drop frames.
 pub trait Network {
     fn send(&mut self, from: Address, to: Address, frame: Frame);
+
+    /// Whether frames for this address are handed over in memory, where nothing verifies their digests.
+    fn is_in_process(&self, _: Address) -> bool {
+        false
+    }
 }
 
 /// Performs disk operations. They complete later and in any order, and a durable write completes

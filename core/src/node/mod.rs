@@ -398,7 +398,12 @@ impl Node {
                 }
                 Effect::Send { to, mut frame } => {
                     hosted.counter += 1;
-                    frame.seal(from, to, incarnation, hosted.counter);
+                    // A replica uses the digests of some frames, but an edge uses none.
+                    if matches!(to, Address::Edge(_)) && io.is_in_process(to) {
+                        frame.address(from, to, incarnation, hosted.counter);
+                    } else {
+                        frame.seal(from, to, incarnation, hosted.counter);
+                    }
                     io.send(from, to, frame);
                 }
                 Effect::Disk(op) => {

@@ -286,6 +286,18 @@ impl Frame {
     /// Fills in addresses, counters, size and digests, as the last step before sending. A
     /// `payload_digest` that is already set is kept, so a broadcast hashes its payload once.
     pub fn seal(&mut self, from: Address, to: Address, incarnation: u64, counter: u64) {
+        self.address(from, to, incarnation, counter);
+
+        let header = &mut self.header;
+        let payload = self.payload.as_deref().unwrap_or(&[]);
+        if !payload.is_empty() && header.payload_digest == Digest::ZERO {
+            header.payload_digest = payload_digest(header.command(), payload);
+        }
+        header.digest = Digest(checksum::of([&header.as_bytes()[SIGNED]]));
+    }
+
+    /// Like [`Self::seal`] without the digests, for a frame that is never encoded.
+    pub(crate) fn address(&mut self, from: Address, to: Address, incarnation: u64, counter: u64) {
         let header = &mut self.header;
         let (kind, id) = match (pack(from), to) {
             ((KIND_REPLICA, id, own), Address::Replica { shard, .. }) if own != shard.0 => {
@@ -302,10 +314,6 @@ impl Frame {
         let payload = self.payload.as_deref().unwrap_or(&[]);
         let size = u32::try_from(FRAME_HEADER + payload.len()).expect("frames are below 4 GiB");
         header.size = U32::new(size);
-        if !payload.is_empty() && header.payload_digest == Digest::ZERO {
-            header.payload_digest = payload_digest(header.command(), payload);
-        }
-        header.digest = Digest(checksum::of([&header.as_bytes()[SIGNED]]));
     }
 
     /// Joins a decoded header and its payload, checking the payload's size and digest. An entry's

@@ -42,6 +42,10 @@ impl Network for Outside {
     fn send(&mut self, from: Address, to: Address, frame: Frame) {
         self.peers.send(from, to, frame);
     }
+
+    fn is_in_process(&self, address: Address) -> bool {
+        self.peers.has_receiver(address)
+    }
 }
 
 impl Storage for Outside {

@@ -171,6 +171,11 @@ impl Peers {
         self.dialer.configure(targets);
     }
 
+    /// Whether [`Self::send`] delivers to this address without a link.
+    pub fn has_receiver(&self, address: Address) -> bool {
+        self.receivers.iter().any(|receiver| receiver.address == address)
+    }
+
     pub fn send(&mut self, from: Address, to: Address, frame: Frame) {
         if let Some(receiver) = self.receivers.iter().find(|receiver| receiver.address == to) {
             // Copied, so that neither side can hold the other's buffers.
