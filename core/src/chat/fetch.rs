@@ -31,8 +31,9 @@ impl Chat {
         done: &mut usize,
         blocks: &mut dyn Blocks,
     ) -> Result<(), Unanswered> {
-        let mut rows = self.forest.rows.fetched.take().filter(|_| *done > 0).unwrap_or_default();
+        let mut rows = self.forest.rows.fetched.take().unwrap_or_default();
         if *done == 0 {
+            rows.reset(rows.len());
             self.prefetched = Default::default();
             self.forest.rows.misses.new_rows.clear();
             self.prefetched.steps = self.plan_tasks(timestamp, blocks, &mut rows)?;

@@ -291,7 +291,8 @@ impl Rows {
         self.encode_notes(&mut notes);
 
         // Growing a large table pauses the shard, so the next interval begins with the capacity that this one needed.
-        let next = Memtable { rows: RowTable::with_capacity(self.active.rows.len()), ..Memtable::default() };
+        let mut next = Memtable { rows: core::mem::take(&mut self.frozen.table.rows), ..Memtable::default() };
+        next.rows.reset(self.active.rows.len());
         self.frozen = Frozen {
             is_enabled: self.is_enabled,
             table: core::mem::replace(&mut self.active, next),

@@ -9,8 +9,8 @@ use crate::wire::codec::Malformed;
 /// A key or a value. Most need no allocation.
 pub(crate) type Bytes = SmallVec<[u8; INLINE_MAX]>;
 
-/// The most that [`Bytes`] holds without an allocation.
-const INLINE_MAX: usize = 40;
+/// The most that [`Bytes`] holds without an allocation. It covers the key of a member whose name is a UUID.
+const INLINE_MAX: usize = 56;
 /// Maximum bytes of a key.
 pub(super) const KEY_MAX: usize = 272;
 /// Maximum bytes of a value with its [`Life`].

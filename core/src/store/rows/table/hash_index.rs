@@ -44,6 +44,10 @@ impl HashIndex {
         self.slots.len() / SLOTS_PER_ROW
     }
 
+    pub(super) fn clear(&mut self) {
+        self.slots.fill(FREE);
+    }
+
     /// The positions of the slots that a hash may use. The index must have a capacity.
     fn probes(&self, hash: u64) -> impl Iterator<Item = usize> + use<> {
         let mask = self.slots.len() - 1;

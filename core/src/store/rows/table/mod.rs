@@ -3,6 +3,7 @@
 //! Invariant: no result depends on the hashes, on the capacity, or on the order in which keys were added.
 
 mod hash_index;
+mod sorted_index;
 #[cfg(test)]
 mod tests;
 
@@ -10,41 +11,19 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use self::hash_index::{HashIndex, Probed};
+use self::sorted_index::SortedIndex;
 use super::filter;
 use super::row::{Bytes, concat};
 
-/// A leaf of the sorted index is split when it reaches this length.
-const LEAF_MAX: usize = 64;
 const CAPACITY_MIN: usize = 16;
+/// A table that is reset keeps at most this many times the capacity that it is expected to need.
+const EXCESS_MAX: usize = 4;
 
-/// The first bytes of a key, padded with zeros. Keys with different heads are in the order of their heads.
-type Head = [u8; 16];
-
-fn head_of(key: &[u8]) -> Head {
-    key.first_chunk().copied().unwrap_or_else(|| {
-        let mut head = Head::default();
-        head[..key.len()].copy_from_slice(key);
-        head
-    })
-}
-
+/// It takes two cache lines.
+#[repr(align(64))]
 struct TableRow {
     key: Bytes,
     value: Bytes,
-}
-
-/// A row in the sorted index. Its head decides most comparisons without a visit to the row.
-#[derive(Clone, Copy)]
-struct LeafItem {
-    head: Head,
-    row: u32,
-}
-
-#[derive(Default)]
-struct LeafPosition {
-    leaf: usize,
-    /// In the last leaf, this may be the leaf's length.
-    item: usize,
 }
 
 #[derive(Default)]
@@ -52,20 +31,26 @@ pub(crate) struct RowTable {
     /// In the order in which they were added. The indexes refer to positions in this list.
     rows: Vec<TableRow>,
     hashed: HashIndex,
-    /// The sorted index. No leaf is empty.
-    leaves: Vec<Vec<LeafItem>>,
+    sorted: SortedIndex,
 }
 
 impl RowTable {
-    pub(super) fn with_capacity(rows: usize) -> Self {
-        let mut table = Self::default();
-        if rows > 0 {
-            table.grow_to(rows);
+    /// Removes all rows, and prepares for `expected` new ones. The memory is reused if it is about the right size.
+    pub(crate) fn reset(&mut self, expected: usize) {
+        if self.hashed.capacity() > EXCESS_MAX * expected.max(CAPACITY_MIN) {
+            *self = Self::default();
+        } else if !self.is_empty() {
+            self.rows.clear();
+            self.hashed.clear();
+            self.sorted.clear();
         }
-        table
+
+        if self.hashed.capacity() < expected {
+            self.grow_to(expected);
+        }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }
 
@@ -93,22 +78,17 @@ impl RowTable {
         let row = u32::try_from(self.len()).expect("a table has fewer than 2^32 rows");
         self.rows.push(TableRow { key: Bytes::from_slice(key), value });
         self.hashed.add(hash, row);
-        self.add_to_leaf(key, row);
+        self.sorted.add(&self.rows, key, row);
         None
     }
 
     /// Removes the key that was added last, and returns its value.
     pub(super) fn remove_newest(&mut self, key: &[u8]) -> Bytes {
-        let at = self.locate(key);
+        self.sorted.remove(&self.rows, key);
         let newest = self.rows.pop().expect("the key was added");
         assert!(*newest.key == *key, "changes are undone in reverse order");
 
-        let item = self.leaves[at.leaf].remove(at.item);
-        if self.leaves[at.leaf].is_empty() {
-            self.leaves.remove(at.leaf);
-        }
-
-        self.hashed.remove_newest(filter::hash(key), item.row);
+        self.hashed.remove_newest(filter::hash(key), self.rows.len() as u32);
         newest.value
     }
 
@@ -118,20 +98,13 @@ impl RowTable {
         prefix: &'a [u8],
         from: &[u8],
     ) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
-        let at = self.locate(from);
-        let mut leaves = self.leaves[at.leaf..].iter();
-        let first = leaves.next().map_or(&[][..], |leaf| &leaf[at.item..]);
-
-        let rows = first.iter().chain(leaves.flatten()).map(|item| &self.rows[item.row as usize]);
+        let rows = self.sorted.ascending(&self.rows, from).map(|row| &self.rows[row]);
         rows.map(|row| (&*row.key, &*row.value)).take_while(move |(key, _)| key.starts_with(prefix))
     }
 
     /// The highest key below `end`, after skipping this many.
     pub(super) fn key_before(&self, end: &[u8], skipped: usize) -> Option<&[u8]> {
-        let at = self.locate(end);
-        let last = &self.leaves.get(at.leaf)?[..at.item];
-        let item = self.leaves[..at.leaf].iter().flatten().chain(last).nth_back(skipped)?;
-        Some(self.key_of(item.row))
+        self.sorted.row_before(&self.rows, end, skipped).map(|row| &*self.rows[row].key)
     }
 
     fn key_of(&self, row: u32) -> &[u8] {
@@ -143,38 +116,9 @@ impl RowTable {
             Probed::Found(row) => Some(row),
             Probed::Absent => None,
             Probed::Crowded => {
-                let at = self.locate(key);
-                let row = self.leaves[at.leaf].get(at.item)?.row;
+                let row = self.sorted.ascending(&self.rows, key).next()? as u32;
                 (self.key_of(row) == key).then_some(row)
             }
-        }
-    }
-
-    /// The position that a key has in the sorted index, or would have.
-    #[inline(never)]
-    fn locate(&self, key: &[u8]) -> LeafPosition {
-        let Some((_, earlier)) = self.leaves.split_last() else { return LeafPosition::default() };
-        let head = u128::from_be_bytes(head_of(key));
-        let is_before = |item: &LeafItem| {
-            let other = u128::from_be_bytes(item.head);
-            if other == head { self.key_of(item.row) < key } else { other < head }
-        };
-
-        let leaf = earlier.partition_point(|leaf| leaf.last().is_some_and(is_before));
-        LeafPosition { leaf, item: self.leaves[leaf].partition_point(is_before) }
-    }
-
-    fn add_to_leaf(&mut self, key: &[u8], row: u32) {
-        let at = self.locate(key);
-        if self.leaves.is_empty() {
-            self.leaves.push(Vec::with_capacity(LEAF_MAX));
-        }
-
-        let leaf = &mut self.leaves[at.leaf];
-        leaf.insert(at.item, LeafItem { head: head_of(key), row });
-        if leaf.len() == LEAF_MAX {
-            let upper = leaf.split_off(LEAF_MAX / 2);
-            self.leaves.insert(at.leaf + 1, upper);
         }
     }
 

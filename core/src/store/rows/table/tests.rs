@@ -31,7 +31,8 @@ proptest! {
         capacity in 0..40_usize,
         steps in prop::collection::vec((keys(), 0..100_u8), 0..1_000),
     ) {
-        let mut table = RowTable::with_capacity(capacity);
+        let mut table = RowTable::default();
+        table.reset(capacity);
         let mut model = Map::new();
         let mut added = Vec::new();
 
@@ -51,7 +52,7 @@ proptest! {
             prop_assert_eq!(Some(table.remove_newest(&key)), model.remove(&key));
             assert_same_reads(&table, &model, &key, 0);
         }
-        prop_assert!(table.is_empty() && table.leaves.is_empty());
+        prop_assert!(table.is_empty() && table.range(&[], &[]).next().is_none());
     }
 }
 
@@ -70,5 +71,39 @@ fn keys_with_colliding_hashes_are_found_in_the_sorted_index() {
         assert_eq!(table.find(key, filter::hash(key)), Some(&key[..]));
         table.remove_newest(key);
         assert_eq!(table.find(key, filter::hash(key)), None);
+    }
+}
+
+/// The key of a membership. Consecutive numbers are far apart in the order of keys.
+fn member_key(number: u32) -> Bytes {
+    let user = alloc::format!("00000000-0000-4000-8000-{:012}", number * 7_919 % 10_000);
+    concat(&[&[1, 0, 0, 0, 1], user.as_bytes(), &[0; 13]])
+}
+
+#[test]
+fn names_that_begin_alike_are_sorted_without_allocations_or_visits_to_rows() {
+    let mut table = RowTable::default();
+    for key in (0..10_000).map(member_key) {
+        assert!(!key.spilled());
+        table.insert(&key, &[]);
+    }
+
+    assert!(table.range(&[], &[]).eq(range(&table.to_map(), &[], &[])));
+    // Only the first and the last leaf have no shared prefix.
+    assert!(table.sorted.equal_heads() < 256);
+}
+
+#[test]
+fn a_table_that_is_reset_has_only_the_later_rows() {
+    let mut table = RowTable::default();
+    for numbers in [0..500, 250..750, 0..2_000, 5..10] {
+        table.reset(numbers.len());
+        assert!(table.hashed.capacity() <= 4 * numbers.len().max(16));
+
+        let mut model = Map::new();
+        for key in numbers.map(member_key) {
+            assert_eq!(table.insert(&key, &[]), insert(&mut model, &key, &[]));
+        }
+        (0..2_000).step_by(50).for_each(|number| assert_same_reads(&table, &model, &member_key(number), 3));
     }
 }
