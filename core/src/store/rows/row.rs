@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
+use crate::prefetch::prefetch;
 use crate::wire::codec::Malformed;
 
 /// A key or a value. Most need no allocation.
@@ -19,6 +20,8 @@ pub(super) const VALUE_MAX: usize = 255;
 pub(super) const OVERHEAD: usize = 4;
 /// A block has the offset of one in this many rows.
 const STRIDE: usize = 8;
+/// The start of a row that a search prefetches. It has most keys.
+const PREFETCHED_BYTES: usize = 48;
 
 /// The number of classes by which rows are counted. Class zero has the rows that need no count of their own.
 pub(crate) const CLASSES: usize = 3;
@@ -175,16 +178,56 @@ impl<'a> Body<'a> {
 
     /// The offset of the first row for whose key `is_before` is false.
     pub(super) fn partition_point(&self, is_before: &dyn Fn(&[u8]) -> bool) -> usize {
-        let before = |at: usize| first_row(self.rows.get(at..)?).filter(|row| is_before(row.key));
         let offset = |bytes: &[u8; 4]| u32::from_le_bytes(*bytes) as usize;
+        let mut candidates = self.offsets;
+        let mut at = 0;
+        let mut end = self.rows.len();
 
-        // A binary search among the rows that have an offset, and a linear search from there.
-        let group = self.offsets.partition_point(|bytes| before(offset(bytes)).is_some());
-        let mut at = self.offsets[..group].last().map_or(0, offset);
-        while let Some(row) = before(at) {
-            at += row.encoded_size();
+        // A binary search among the rows that have an offset. The block is seldom in the CPU cache, so each step prefetches
+        // both rows that the next step may compare.
+        prefetch(candidates);
+        while let (lower, [middle, upper @ ..]) = candidates.split_at(candidates.len() / 2) {
+            for half in [lower, upper] {
+                if let Some(next) = half.get(half.len() / 2).map(offset) {
+                    self.prefetch_rows(next, next.saturating_add(PREFETCHED_BYTES));
+                }
+            }
+
+            if let Some(after) = self.skip_row(offset(middle), is_before) {
+                at = after;
+                candidates = upper;
+            } else {
+                end = offset(middle);
+                candidates = lower;
+            }
         }
-        at.min(self.rows.len())
+
+        self.prefetch_rows(at, end);
+        while let Some(after) = self.skip_row(at, is_before) {
+            at = after;
+        }
+        at
+    }
+
+    /// Like [`Self::partition_point`], but not below the row at `at`, and faster if the result is near that row.
+    pub(super) fn partition_point_from(&self, mut at: usize, is_before: &dyn Fn(&[u8]) -> bool) -> usize {
+        for _ in 0..STRIDE {
+            let Some(after) = self.skip_row(at, is_before) else { return at };
+            at = after;
+        }
+        self.partition_point(is_before).max(at)
+    }
+
+    /// The end of the row at an offset, if `is_before` is true for its key.
+    fn skip_row(&self, at: usize, is_before: &dyn Fn(&[u8]) -> bool) -> Option<usize> {
+        let row = first_row(self.rows.get(at..)?)?;
+        is_before(row.key).then_some(at + row.encoded_size())
+    }
+
+    fn prefetch_rows(&self, start: usize, end: usize) {
+        if let Some(bytes) = self.rows.get(start..end) {
+            prefetch(bytes);
+        }
     }
 }
 

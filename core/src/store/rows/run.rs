@@ -281,10 +281,10 @@ impl Cursor {
     pub(super) fn load(&mut self, run: &Run, body: Body<'_>, prefix: &[u8], from: &[u8]) {
         let from = from.max(&run.from);
         let start = body.partition_point(&|key| key < from);
-        let end = body.partition_point(&|key| !is_past(key, prefix));
+        let end = body.partition_point_from(start, &|key| !is_past(key, prefix));
 
         self.rows.clear();
-        self.rows.extend_from_slice(&body.rows[start.min(end)..end]);
+        self.rows.extend_from_slice(&body.rows[start..end]);
         self.entry += 1;
         self.at = 0;
     }
