@@ -96,6 +96,8 @@ struct Memtable {
 struct Frozen {
     is_enabled: bool,
     table: Memtable,
+    /// For each tree, whether its newest run is a copy of `table`.
+    has_run: [bool; 2],
     /// Encoded for the manifest.
     notes: Vec<u8>,
     clock: u64,
@@ -296,6 +298,7 @@ impl Rows {
         self.frozen = Frozen {
             is_enabled: self.is_enabled,
             table: core::mem::replace(&mut self.active, next),
+            has_run: [false; 2],
             notes,
             clock: self.clock,
             holds: self.holds.clone(),
@@ -319,6 +322,12 @@ impl Rows {
 
     fn runs(&self) -> impl Iterator<Item = &Run> {
         self.trees[PLAIN].runs.iter().chain(&self.trees[TEXTS].runs)
+    }
+
+    /// The runs of a key's tree that a reader needs besides the frozen table, newest first.
+    fn runs_below_frozen(&self, key: &[u8]) -> &[Run] {
+        let tree = tree_of(key);
+        &self.trees[tree].runs[usize::from(self.frozen.has_run[tree])..]
     }
 
     /// All runs, in the order in which their indexes are read.

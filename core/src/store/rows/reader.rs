@@ -100,7 +100,7 @@ impl<'a> Source<'a> {
             return Some(concat(&[value]));
         }
 
-        for entry in forest.rows.trees[tree_of(key)].runs.iter().filter_map(|run| run.find(key, hash)) {
+        for entry in forest.rows.runs_below_frozen(key).iter().filter_map(|run| run.find(key, hash)) {
             let mut found = None;
             self.with_body(forest, entry, &mut |body| {
                 let offset = body.partition_point(&|other| other < key);
@@ -209,7 +209,7 @@ impl<'a> Source<'a> {
             Some(_) => &rows.frozen.table.rows,
             None => rows.fetched.as_ref().unwrap_or(&rows.active.rows),
         };
-        let runs: &[Run] = if self.blocks.is_some() { &rows.trees[tree_of(prefix)].runs } else { &[] };
+        let runs: &[Run] = if self.blocks.is_some() { rows.runs_below_frozen(prefix) } else { &[] };
         let mut maps = [&rows.active.rows, older].map(|map| map.range(prefix, &from).peekable());
         let mut cursors: Vec<Cursor> = runs.iter().map(|run| Cursor::new(run, &from)).collect();
 

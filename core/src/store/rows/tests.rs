@@ -208,3 +208,13 @@ fn a_filter_passes_about_one_absent_key_in_a_hundred() {
     assert!((0..2_000).all(|number| filter::passes(&built, hash(number))));
     assert!((2_000..102_000).filter(|number| filter::passes(&built, hash(*number))).count() < 1_200);
 }
+
+#[test]
+fn a_scan_reads_no_block_of_the_run_that_is_still_in_memory() {
+    let mut forest = forest(4096);
+    forest.rows.put(b"ab", FOR_EVER, b"value");
+    checkpoint(&mut forest, &mut Disk::default());
+
+    assert_eq!(forest.rows.runs().count(), 1);
+    assert_eq!(scan(&forest, &mut Disk::default(), b"a"), [(b"ab".to_vec(), b"value".to_vec())]);
+}

@@ -75,6 +75,8 @@ impl Work {
 impl Rows {
     /// Starts the merges that are due. Only texts are swept unless space `is_scarce`.
     pub(crate) fn plan(&mut self, shape: &GridShape, is_scarce: bool, is_urgent: bool) -> Work {
+        assert!(self.frozen.has_run == [false; 2], "each checkpoint has its own freeze");
+
         let base_quota = (shape.blocks_max / PACE_SHARE).clamp(BASE_QUOTA_MIN, BASE_QUOTA_MAX) as usize;
         let mut work = Work::default();
         for (number, tree) in self.trees.iter_mut().enumerate() {
@@ -271,11 +273,12 @@ impl Rows {
             }
         }
 
-        for (tree, built) in self.trees.iter_mut().zip(work.runs) {
+        for (tree, built) in work.runs.into_iter().enumerate() {
             let mut run = Run::default();
             built.install(&mut run, writer);
             if !run.entries.is_empty() {
-                tree.runs.insert(0, run);
+                self.trees[tree].runs.insert(0, run);
+                self.frozen.has_run[tree] = true;
             }
         }
         self.frozen.table.counts = Default::default();
