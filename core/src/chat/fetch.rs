@@ -11,6 +11,7 @@ use super::global::erasures_in;
 use super::guards::keyed_entry;
 use super::ids::RoomId;
 use super::messages::erase::BODY_MAX;
+use super::prefetch::AHEAD;
 use crate::machine::Unanswered;
 use crate::store::history::reader::{Blocks, NoBlocks};
 use crate::store::rows::{RowTable, Source};
@@ -53,15 +54,23 @@ impl Chat {
         let mut result = Ok(());
         for commands in requests {
             let mut reader = Reader::new(commands);
-            while waiting < WAITING_MAX && !reader.is_empty() {
-                let Ok(command) = Guarded::decode(&mut reader) else { break };
-                count += 1;
-                erasures += erasures_in(&command.command.action);
-                if count > *done {
-                    let fetched = self.fetch_command(&command, erasures, blocks, &mut rows);
-                    waiting += usize::from(fetched.is_err());
-                    result = result.and(fetched);
-                    *done += usize::from(waiting == 0);
+            let mut decoded = core::iter::from_fn(|| Guarded::decode(&mut reader).ok()).fuse().peekable();
+            while waiting < WAITING_MAX && decoded.peek().is_some() {
+                let group: [_; AHEAD] = core::array::from_fn(|_| decoded.next());
+                // A single command has no loads that could overlap.
+                if count + AHEAD > *done && group[1].is_some() {
+                    self.look_ahead_of_fetch(&group);
+                }
+
+                for command in group.iter().flatten() {
+                    count += 1;
+                    erasures += erasures_in(&command.command.action);
+                    if count > *done && waiting < WAITING_MAX {
+                        let fetched = self.fetch_command(command, erasures, blocks, &mut rows);
+                        waiting += usize::from(fetched.is_err());
+                        result = result.and(fetched);
+                        *done += usize::from(waiting == 0);
+                    }
                 }
             }
         }

@@ -12,6 +12,7 @@
 //! ```
 
 use super::Chat;
+use super::rows::Tag;
 use super::tables::{self, BytesRow, Row as _, number};
 use crate::prefetch::prefetch;
 use crate::wire::chat::Command;
@@ -21,6 +22,34 @@ use crate::wire::rooms::{Action, Guarded};
 pub(super) const AHEAD: usize = 16;
 
 impl Chat {
+    /// Prefetches what the [fetch](super::fetch) of these commands will touch: their rooms, and their users' rows.
+    pub(super) fn look_ahead_of_fetch(&self, commands: &[Option<Guarded<'_>>; AHEAD]) {
+        let subjects = || commands.iter().flatten().map(|command| command.command.action.subject());
+
+        let mut room_hashes = [None; AHEAD];
+        for (hash, subject) in room_hashes.iter_mut().zip(subjects()) {
+            *hash = Some(self.rooms.prefetch(subject.tenant, subject.room));
+        }
+
+        let rooms = room_hashes.map(|hash| {
+            let id = self.rooms.guess(hash?)?;
+            tables::prefetch_room(&self.forest, id, &self.limits);
+            Some(id)
+        });
+
+        let mut row_hashes = [None; AHEAD];
+        for (at, subject) in subjects().enumerate() {
+            let Some(id) = rooms[at] else { continue };
+            tables::room_name_bytes(&self.forest, id).inspect(|name| prefetch(*name));
+            if self.has_members(id) {
+                let key = self.user_key(Tag::Membership, id, subject.user);
+                row_hashes[at] = Some(self.forest.rows.prefetch_slots(&key));
+            }
+        }
+
+        row_hashes.iter().flatten().for_each(|hash| self.forest.rows.prefetch_row(*hash));
+    }
+
     /// Prefetches what these commands will touch when they are executed.
     pub(super) fn look_ahead(&self, commands: &[Option<Guarded<'_>>; AHEAD]) {
         let publishes = commands.each_ref().map(|command| {

@@ -141,7 +141,7 @@ impl Chat {
         self.is_extended() && Details::at(&self.forest, id).has_members()
     }
 
-    pub(super) fn user_key(&self, tag: Tag, id: RoomId, user: &str) -> Bytes {
+    pub(in crate::chat) fn user_key(&self, tag: Tag, id: RoomId, user: &str) -> Bytes {
         concat(&[
             &user_prefix(tag, self.room_row(id).tenant, user),
             &id.to_be_bytes(),

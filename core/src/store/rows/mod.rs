@@ -174,6 +174,21 @@ impl Rows {
         self.frozen.table.bytes.iter().sum::<usize>() as u64
     }
 
+    /// Prefetches a key's slots in both memtables into the CPU cache, and returns its hash.
+    pub(crate) fn prefetch_slots(&self, key: &[u8]) -> u64 {
+        let hash = filter::hash(key);
+        self.active.rows.prefetch_slot(hash);
+        self.frozen.table.rows.prefetch_slot(hash);
+        hash
+    }
+
+    /// Prefetches the row for a hash from [`Self::prefetch_slots`], if a memtable has it.
+    pub(crate) fn prefetch_row(&self, hash: u64) {
+        if !self.active.rows.prefetch_row(hash) {
+            self.frozen.table.rows.prefetch_row(hash);
+        }
+    }
+
     /// Writes a row. The caller has checked [`Self::bytes_left`].
     pub(crate) fn put(&mut self, key: &[u8], life: Life, value: &[u8]) {
         self.write(key, &life.encode(), value);

@@ -6,6 +6,8 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
+use crate::prefetch::prefetch;
+
 const PROBES_MAX: usize = 16;
 const SLOTS_PER_ROW: usize = 2;
 
@@ -52,6 +54,12 @@ impl HashIndex {
     fn probes(&self, hash: u64) -> impl Iterator<Item = usize> + use<> {
         let mask = self.slots.len() - 1;
         (0..PROBES_MAX).map(move |step| (hash as usize).wrapping_add(step) & mask)
+    }
+
+    pub(super) fn prefetch(&self, hash: u64) {
+        if let Some(mask) = self.slots.len().checked_sub(1) {
+            prefetch(&self.slots[hash as usize & mask]);
+        }
     }
 
     pub(super) fn find(&self, hash: u64, has_key: impl Fn(u32) -> bool) -> Probed {

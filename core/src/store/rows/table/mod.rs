@@ -14,6 +14,7 @@ use self::hash_index::{HashIndex, Probed};
 use self::sorted_index::SortedIndex;
 use super::filter;
 use super::row::{Bytes, concat};
+use crate::prefetch::prefetch;
 
 const CAPACITY_MIN: usize = 16;
 /// A table that is reset keeps at most this many times the capacity that it is expected to need.
@@ -61,6 +62,17 @@ impl RowTable {
     /// A key's value. `hash` is the key's [`filter::hash`], which a lookup computes once for all tables and runs.
     pub(super) fn find(&self, key: &[u8], hash: u64) -> Option<&[u8]> {
         self.row_of(key, hash).map(|row| &*self.rows[row as usize].value)
+    }
+
+    pub(super) fn prefetch_slot(&self, hash: u64) {
+        self.hashed.prefetch(hash);
+    }
+
+    /// Prefetches the row that most likely has this hash. Returns whether there is one.
+    pub(super) fn prefetch_row(&self, hash: u64) -> bool {
+        let Probed::Found(row) = self.hashed.find(hash, |_| true) else { return false };
+        prefetch(&self.rows[row as usize]);
+        true
     }
 
     /// Sets a key's value to the concatenation of some parts, and returns the previous value.
