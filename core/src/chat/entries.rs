@@ -24,11 +24,13 @@ use crate::wire::rooms::{Membership, RoomKind, ShardEvent};
 /// The bytes that are charged for the rows of an entry in a global room.
 const GLOBAL_ROWS: usize = 120;
 
-/// How an entry differs from its command.
+/// How an entry differs from its command, and what its checks have already read.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Stored<'a> {
     pub(super) body: Option<&'a [u8]>,
     pub(super) import: Option<&'a Import>,
+    /// The author's current row. Without it, the row is looked up.
+    pub(super) author: Option<&'a Member>,
 }
 
 /// What an entry brings from another region.
@@ -77,12 +79,12 @@ impl Chat {
         self.append_as(turn, publish, Stored::default(), id, feed)
     }
 
-    /// Like [`Self::append`], for an entry that differs from its command.
+    /// Like [`Self::append`], with the options of [`Stored`].
     pub(super) fn append_as(
         &mut self,
         turn: Turn,
         publish: &Publish<'_>,
-        Stored { body: stored, import }: Stored<'_>,
+        Stored { body: stored, import, author }: Stored<'_>,
         id: RoomId,
         feed: &mut Vec<u8>,
     ) -> Outcome {
@@ -133,7 +135,7 @@ impl Chat {
         }
 
         // This may cut the entry that it names.
-        let others = self.count_entry(id, &message, import.is_none(), feed);
+        let others = self.count_entry(id, &message, author, import.is_none(), feed);
         let entry =
             Entry { message, origin: origin.as_ref().and_then(|it| records::named(&self.forest, id, it)) };
 
@@ -191,6 +193,7 @@ impl Chat {
         &mut self,
         id: RoomId,
         entry: &MessageEvent<'_>,
+        author: Option<&Member>,
         is_local: bool,
         feed: &mut Vec<u8>,
     ) -> u64 {
@@ -226,7 +229,7 @@ impl Chat {
             self.trim_bytes(id, position, entry.body.len() as u64);
         }
         if has_members || before.kind() != RoomKind::Open {
-            let author = self.count_own(id, entry, position, is_local);
+            let author = self.count_own(id, entry, author, position, is_local);
             let tenant = entry.tenant;
             let room = entry.room;
             let state = self.membership(id, author.as_ref());
@@ -245,10 +248,12 @@ impl Chat {
         &mut self,
         id: RoomId,
         entry: &MessageEvent<'_>,
+        author: Option<&Member>,
         position: u64,
         is_local: bool,
     ) -> Option<Member> {
-        let mut member = self.standing(&mut Source::fetched(), id, entry.author)?;
+        let mut member =
+            author.copied().or_else(|| self.standing(&mut Source::fetched(), id, entry.author))?;
         let through = member.through;
         self.count_erasures(&mut Source::fetched(), id, entry.author, &mut member);
 

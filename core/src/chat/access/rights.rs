@@ -15,8 +15,8 @@ use crate::wire::rooms::{Role, RoomKind, Subject};
 /// A user who may read a room.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Actor {
-    /// The time of the user's last message, if they have a row in the room.
-    pub(crate) last_time: Option<u64>,
+    /// The user's row, without the erasures since it was stored.
+    pub(crate) member: Option<Member>,
     muted_until: u64,
     stays_reader: bool,
     /// An administrator ranks as an owner.
@@ -25,7 +25,7 @@ pub(crate) struct Actor {
 
 impl Actor {
     /// Checks that the user is not muted.
-    pub(in crate::chat) fn require_voice(self, turn: Turn) -> Result<(), ErrorCode> {
+    pub(in crate::chat) fn require_voice(&self, turn: Turn) -> Result<(), ErrorCode> {
         if !turn.context.is_admin && self.muted_until > turn.now { Err(ErrorCode::Muted) } else { Ok(()) }
     }
 }
@@ -51,11 +51,16 @@ impl Chat {
         let details = self.details(id);
         let mut actor = Actor::default();
         if details.has_members()
-            && let Some(Member { row, .. }) = self.standing(source, id, user)
+            && let Some(member) = self.standing(source, id, user)
         {
-            let last_time = Some(row.last_time.get());
+            let row = &member.row;
             let muted_until = row.muted_until.get();
-            actor = Actor { last_time, muted_until, stays_reader: row.has(STAYS_READER), role: row.role() };
+            actor = Actor {
+                member: Some(member),
+                muted_until,
+                stays_reader: row.has(STAYS_READER),
+                role: row.role(),
+            };
         }
 
         match actor.role {

@@ -404,7 +404,7 @@ impl Chat {
     ) {
         let entry =
             if import.erased.is_some() { Publish { salt: [0; 16], body: &[], ..entry } } else { entry };
-        self.append_as(turn, &entry, Stored { body: None, import: Some(import) }, id, feed);
+        self.append_as(turn, &entry, Stored { import: Some(import), ..Stored::default() }, id, feed);
     }
 
     /// Fetches what [`Self::take_item`] reads, apart from mentions. For an edit, that includes the latest `edits` of its

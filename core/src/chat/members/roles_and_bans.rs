@@ -112,7 +112,8 @@ impl Chat {
         }
 
         let body = as_reader(entry.body).filter(|_| only_adds && new == Role::Reader);
-        let outcome = self.append_as(turn, entry, Stored { body: body.as_deref(), import: None }, id, feed);
+        let outcome =
+            self.append_as(turn, entry, Stored { body: body.as_deref(), ..Stored::default() }, id, feed);
         self.fence_member(id, user, old.is_member(), &outcome);
 
         // The row is read again, because the append may have changed it.

@@ -15,14 +15,14 @@ impl Chat {
         turn: Turn,
         id: RoomId,
         user: &str,
-        actor: Actor,
+        actor: &Actor,
     ) -> Result<(), Refusal> {
         let pause = u64::from(self.details(id).slow_s.get()) * SECOND;
         if pause == 0 || actor.role >= Role::Moderator {
             return Ok(());
         }
 
-        let Some(last_time) = actor.last_time else {
+        let Some(member) = &actor.member else {
             self.sweep_guests(turn, id, Guests::Few);
             self.check_new_member(turn, id)?;
             let mut guest = Member::default();
@@ -31,7 +31,7 @@ impl Chat {
             return Ok(());
         };
 
-        match last_time.saturating_add(pause).saturating_sub(turn.now) {
+        match member.row.last_time.get().saturating_add(pause).saturating_sub(turn.now) {
             0 => Ok(()),
             wait => Err(Refusal(ErrorCode::SlowMode, wait.div_ceil(1_000_000))),
         }

@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 
+use crate::chat::entries::Stored;
 use crate::chat::ids::{Position, RoomId};
 use crate::chat::rows::Claim;
 use crate::chat::tables::records::{COUNTED_CONTENT_TYPE_MAX, name_excess};
@@ -66,9 +67,10 @@ impl Chat {
 
         let uploads = guard.and_then(|it| it.attachments);
         uploads.map_or(Ok(()), |list| self.check_uploads(id, publish, list)).map_err(refused)?;
-        self.pass_slow_mode(turn, id, publish.user, actor).map_err(|refusal| refusal.outcome(turn))?;
+        self.pass_slow_mode(turn, id, publish.user, &actor).map_err(|refusal| refusal.outcome(turn))?;
 
-        let outcome = self.append(turn, publish, id, feed);
+        let stored = Stored { author: actor.member.as_ref(), ..Stored::default() };
+        let outcome = self.append_as(turn, publish, stored, id, feed);
         uploads.inspect(|list| self.attach(id, publish, list));
         Ok(outcome)
     }
