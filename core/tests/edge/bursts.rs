@@ -1,10 +1,14 @@
 //! Tests of the fan-out of several messages of one op.
 
+use serde_json::json;
+use tigerchat_core::chat::Limits;
 use tigerchat_core::edge::EdgeLimits;
 use tigerchat_core::io::Transport;
 use tigerchat_core::types::ConnectionId;
 
+use crate::support::cluster::Cluster;
 use crate::support::gateway::{Harness, limits, seqs};
+use crate::support::users::{User, column};
 
 /// A burst is at most a quarter of the send queue.
 fn harness() -> Harness {
@@ -68,4 +72,49 @@ fn h52_other_rooms_and_threads_split_a_burst_and_each_subscriber_gets_its_own_me
     let received = [all, thread, other].map(|connection| seqs(&harness.frames(connection)));
     assert_eq!(received, [vec![2, 3, 4, 5], vec![3, 4], vec![1, 2]]);
     assert_eq!((harness.edge(1).stats().deliveries, harness.edge(1).stats().lagged), (8, 0));
+}
+
+/// ada owns the private room `team`. Its member bob has subscribed on edge 1.
+struct Team {
+    harness: Harness,
+    ada: User,
+    bob: User,
+}
+
+fn team() -> Team {
+    let mut harness = Harness::on(Cluster::with_limits(Limits::tiny()).upgraded());
+    harness.edge(1).set_limits(EdgeLimits { send_queue: 16 * 1024, ..limits() });
+    harness.pass(1_100);
+
+    let mut ada = harness.user(0, "ada");
+    let mut bob = harness.user(1, "bob");
+    ada.ok(&mut harness, "room_create", json!({"room": "team", "kind": "private", "members": ["bob"]}));
+    bob.ok(&mut harness, "subscribe", json!({"room": "team"}));
+    harness.pass(600);
+    bob.all_pushes(&mut harness);
+    Team { harness, ada, bob }
+}
+
+#[test]
+fn a_private_room_has_bursts_and_counts_all_their_messages() {
+    let Team { mut harness, ada, mut bob } = team();
+    harness.stop_reading(1, bob.connection);
+    harness.pipe(0, ada.connection, &(10..14).map(|id| publish(id, "team", "")).collect::<Vec<_>>());
+    harness.pass(600);
+
+    assert_eq!(column(&bob.pushes(&mut harness, "event"), "seq"), json!(["2", "3", "4", "5"]));
+    let changes = bob.pushes(&mut harness, "room_changed");
+    assert_eq!(changes.last().unwrap()["unread"], 4);
+    assert!(harness.unread_buffers(1, bob.connection) <= 1 + changes.len());
+}
+
+#[test]
+fn a_burst_ends_at_the_removal_of_a_member() {
+    let Team { mut harness, ada, bob } = team();
+    let removal = json!({"id": 11, "member_remove": {"room": "team", "user": "bob"}}).to_string();
+    harness.pipe(0, ada.connection, &[publish(10, "team", ""), removal, publish(12, "team", "")]);
+    harness.pass(600);
+
+    let received = events(&mut harness, bob.connection).concat();
+    assert!(received.contains(r#""m10""#) && !received.contains(r#""m12""#), "{received}");
 }

@@ -27,6 +27,7 @@ const ORIGIN: usize = 150;
 
 impl Fanout<'_> {
     /// Delivers `first` and the rest of its burst, which it takes from `events`. Returns the burst, if there is one.
+    /// The caller applies the activity events that were taken with it.
     pub(crate) fn deliver_from<'a>(
         &mut self,
         first: Entry<'a>,
@@ -141,7 +142,8 @@ fn take_burst<'a>(first: Entry<'a>, events: &mut Reader<'a>, most: usize) -> Vec
         ENVELOPE + it.origin.map_or(0, |_| ORIGIN) + it.room.len() + it.author.len() + it.body.len()
     };
     let (mut burst, mut bytes, mut rest) = (Vec::new(), size(&first), events.clone());
-    while !ShardEvent::is_next(&rest)
+    while skip_activity(&mut rest, first.room)
+        && !ShardEvent::is_next(&rest)
         && let Ok(next) = Entry::decode(&mut rest)
         && (next.tenant, next.room, next.epoch) == (first.tenant, first.room, first.epoch)
         && next.seq == burst.last().unwrap_or(&first).seq + 1
@@ -154,4 +156,11 @@ fn take_burst<'a>(first: Entry<'a>, events: &mut Reader<'a>, most: usize) -> Vec
         (bytes, *events) = (bytes + size(&next), rest.clone());
     }
     burst
+}
+
+/// Skips the activity event that precedes an entry in a room with members. It affects no subscription. Returns false at any
+/// other shard event, which ends a burst because it may take access away.
+fn skip_activity(events: &mut Reader<'_>, burst_room: &str) -> bool {
+    !ShardEvent::is_next(events)
+        || matches!(ShardEvent::decode(events), Ok(ShardEvent::Activity { room, .. }) if room == burst_room)
 }

@@ -269,7 +269,10 @@ impl Edge {
             match RoomEvent::decode_with_trailer(&mut reader) {
                 Ok((RoomEvent::Message(message), origin)) => {
                     let message = Entry::new(message, origin);
+                    let rest = reader.rest();
                     let burst = self.fanout(shard).deliver_from(message, &mut reader, op);
+                    self.on_burst_activity(shard, &rest[..rest.len() - reader.rest().len()], op);
+
                     let webhooks = &mut self.shards.get_mut(shard).webhooks;
                     let now = self.env.now.mono;
                     self.polls.note((message.tenant, message.room, message.origin.is_some()), shard, op, now);
@@ -286,6 +289,18 @@ impl Edge {
                     self.env.stats.ignored += 1;
                     return;
                 }
+            }
+        }
+    }
+
+    /// Applies the activity events between the entries of a burst.
+    fn on_burst_activity(&mut self, shard: ShardId, events: &[u8], op: u64) {
+        let mut reader = Reader::new(events);
+        while !reader.is_empty() {
+            if ShardEvent::is_next(&reader) {
+                self.on_shard_event(shard, ShardEvent::decode(&mut reader).expect("it was decoded"), op);
+            } else {
+                reader.long().expect("it was decoded");
             }
         }
     }
