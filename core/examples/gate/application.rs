@@ -76,6 +76,7 @@ impl Workloads {
                 format!(r#"{{"id":4,"read":{{"room":"team-{}","seq":"{HEAD}"}}}}"#, teammate(user, step))
             });
         }
+        assert_eq!(self.cluster.marker_queries, 0, "a marker has caused a read at a replica");
     }
 
     fn read_last_pages(&mut self) {

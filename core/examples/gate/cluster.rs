@@ -18,7 +18,8 @@ use tigerchat_core::types::{
     Address, ClusterId, ConnectionId, EdgeId, Instant, Now, ReplicaId, ShardId, UnixNanos,
 };
 use tigerchat_core::vsr::replica::{Replica, ShardConfig, StartOptions, pool_classes};
-use tigerchat_core::wire::frame::Frame;
+use tigerchat_core::wire::frame::{Command, Frame};
+use tigerchat_core::wire::rooms::{Asker, RoomQuery};
 
 const CLUSTER: ClusterId = ClusterId(1);
 const SHARD: ShardId = ShardId(1);
@@ -113,6 +114,12 @@ impl Host {
     }
 }
 
+fn is_marker_query(frame: &Frame) -> bool {
+    let (_, query) = Asker::split(frame.body());
+    frame.header.command() == Command::Query
+        && matches!(RoomQuery::decode(query), Ok(RoomQuery::Marker { .. }))
+}
+
 /// Callgrind counts what runs inside this function, and nothing else.
 #[inline(never)]
 fn counted(turn: &mut dyn FnMut()) {
@@ -124,6 +131,8 @@ fn counted(turn: &mut dyn FnMut()) {
 pub(crate) struct Cluster {
     hosts: Vec<Host>,
     outbox: Outbox,
+    /// The number of queries that the edge has sent for read markers.
+    pub(crate) marker_queries: u64,
     /// The connections whose output is kept.
     pub(crate) recorded: Vec<ConnectionId>,
     /// What the recorded connections have received.
@@ -138,6 +147,7 @@ impl Cluster {
         let mut cluster = Self {
             hosts: Vec::new(),
             outbox,
+            marker_queries: 0,
             recorded: Vec::new(),
             received: Vec::new(),
             is_counting: false,
@@ -234,6 +244,7 @@ impl Cluster {
             self.hosts[at].complete(op);
         }
         for (from, to, frame) in self.outbox.frames.drain(..) {
+            self.marker_queries += u64::from(is_marker_query(&frame));
             let (to, event) = match to {
                 Address::Replica { replica, .. } => {
                     (usize::from(replica.0), NodeEvent::Replica(FILE, Event::Received { from, frame }))

@@ -135,6 +135,17 @@ impl Chat {
         }
 
         self.reserve_use(&mut source, action);
+        if let (Some(id), Action::Read(_, marker)) = (id, *action)
+            && let Some(seq) = marker.as_unresolved().and_then(|it| it.seq)
+        {
+            let member = self.standing(&mut source, id, user);
+            source.check()?;
+            if let Some(member) = member {
+                self.fetch_marker_counts(id, user, &member.row, seq, blocks)?;
+            }
+            source = Source::fetching(blocks, rows);
+        }
+
         let mut body = [0; BODY_MAX];
         let keyed = keyed_entry(action, guard.and_then(|guard| guard.key), &mut body);
 

@@ -5,7 +5,7 @@ use super::global::ExportQuery;
 use super::history::budget::BLOCKS_MAX;
 use super::history::pages::{self, Counted, Paging};
 use super::ids::{Person, RoomId};
-use super::inbox::{InboxQuery, read_markers};
+use super::inbox::{InboxQuery, marker_counts};
 use super::keys::search;
 use super::keys::search::KeySearch;
 use super::members::listing;
@@ -195,7 +195,7 @@ fn room_query(
     };
 
     if let (RoomQuery::Marker { seq, .. }, Some(id)) = (query, id) {
-        return read_markers::marker(chat, id, user, seq, blocks, answer);
+        return marker_counts::marker(chat, id, user, seq, blocks, answer);
     }
 
     let Some(page) = begin(chat, None, id, answer) else { return Ok(()) };

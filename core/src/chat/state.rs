@@ -224,6 +224,8 @@ pub(super) struct Prefetched {
     pub(super) steps: Vec<Step>,
     /// The salts and content digests of idempotency keys on disk.
     pub(super) digests: Map,
+    /// The counts of the unresolved read markers, by position and user.
+    pub(super) markers: Map,
     /// Whether a [miss](super::misses) in this entry is taken back.
     pub(super) refuses_misses: bool,
     /// The number of misses before the current command or step.

@@ -92,6 +92,8 @@ pub(crate) struct Rules {
     /// `immutable` for all regions. Their retention does not wait for a peer that has never had them. After a
     /// restore or a fork, they withhold their text until they have caught up with their peers. Each view has its own run.
     pub(crate) global_guarantees: bool,
+    /// The shard resolves a read marker that has no counts.
+    pub(crate) resolves_markers: bool,
     /// The shard records its store of attachments, lists them, and can postpone their removal.
     pub(crate) recorded_stores: bool,
     /// The commands that repair a shard after a fork are executed. A profile has the time of its last change, and the
@@ -152,6 +154,7 @@ impl Rules {
             plain_emoji: release >= 3,
             refuses_missed_rows: release >= 4,
             global_guarantees: release >= 4,
+            resolves_markers: release >= 4,
             recorded_stores: release >= 4,
             repairs: release >= 4,
             placement_uses_reserve: release >= 4,

@@ -14,6 +14,7 @@ mod inbox;
 mod late_writes;
 mod lifecycle;
 mod long_names;
+mod markers;
 mod parents;
 pub(crate) mod purges;
 mod receipts;

@@ -77,6 +77,8 @@ pub(crate) struct Harness {
     pub(crate) tap: Option<Tap>,
     /// The replicas know only the queries of release 0.1.0.
     pub(crate) has_old_replicas: bool,
+    /// The number of queries that the edges have sent.
+    pub(crate) queries: usize,
 }
 
 pub(crate) type Tap = Box<dyn FnMut(ConnectionId, Vec<u8>)>;
@@ -105,6 +107,7 @@ impl Harness {
             around_turn: |_| {},
             tap: None,
             has_old_replicas: false,
+            queries: 0,
         };
         harness.add_edge(501);
         harness.add_edge(502);
@@ -189,6 +192,7 @@ impl Harness {
                     sent.iter_mut().for_each(|(from, to, frame)| hide_new_query(*from, *to, frame));
                 }
                 for (_, _, frame) in sent {
+                    self.queries += usize::from(frame.header.command() == Command::Query);
                     let other = (frame.header.shard.get() as usize).checked_sub(2);
                     other
                         .map_or(&mut self.cluster, |at| &mut self.others[at])

@@ -1,7 +1,8 @@
 //! The inbox: a user's rooms by their last message, with unread counts.
 
 mod hiding;
-pub(super) mod read_markers;
+pub(super) mod marker_counts;
+mod read_markers;
 
 use alloc::vec::Vec;
 

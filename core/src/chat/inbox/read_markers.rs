@@ -1,66 +1,15 @@
-//! Read markers: the query that prepares one, and the command that sets it.
+//! The command that sets a read marker.
 
 use alloc::vec::Vec;
 
-use crate::chat::answer::{begin, refuse};
 use crate::chat::ids::{Position, RoomId, Seq};
 use crate::chat::rows::Claim;
-use crate::chat::tables::{HAS_NOT_READ, records};
-use crate::chat::{Chat, Done, Turn, history};
+use crate::chat::tables::HAS_NOT_READ;
+use crate::chat::{Chat, Done, NEVER_FULL, Turn};
 use crate::errors::ErrorCode;
-use crate::machine::{PutAnswer, Unanswered};
-use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
-use crate::wire::chat::{KIND_MESSAGE, Outcome};
-use crate::wire::rooms::{Marker, Subject};
-
-/// Resolves a sequence to the counts that a read marker needs. The entry after it gives the number of messages,
-/// and the user's own later messages are counted one by one. Those beyond the scan's limit count as unread.
-pub(crate) fn marker(
-    chat: &Chat,
-    id: RoomId,
-    user: &str,
-    seq: u64,
-    blocks: &mut dyn Blocks,
-    answer: &mut dyn PutAnswer,
-) -> Result<(), Unanswered> {
-    let mut source = Source::new(blocks);
-    let member = chat.standing(&mut source, id, user);
-    source.check()?;
-
-    let state = chat.membership(id, member.as_ref());
-    let base = chat.base(id);
-    let seq = if seq == u64::MAX { state.head } else { seq.max(state.first - 1) };
-    let Some(row) = member.filter(|_| state.role.is_member()).map(|member| member.row) else {
-        refuse(chat, ErrorCode::NotMember, None, answer);
-        return Ok(());
-    };
-
-    if seq > state.head {
-        refuse(chat, ErrorCode::PositionAhead, Some(id), answer);
-        return Ok(());
-    }
-
-    let epoch = chat.room_row(id).epoch;
-    let mut marker = Marker { epoch, seq, ordinal: state.ordinal, own: row.own.get() };
-    if seq > state.read && seq < state.head {
-        let next = base + seq + 1;
-        history::scan(chat, id, next, next.max(row.last_own.get()), blocks, |record, entry| {
-            let is_message = entry.kind == KIND_MESSAGE;
-            if record.seq == next {
-                marker.ordinal = entry.seq.saturating_sub(records::others(record) + u64::from(is_message));
-            }
-            marker.own = marker.own.saturating_sub(u64::from(is_message && entry.author == user));
-            true
-        })?;
-    }
-
-    if let Some(mut page) = begin(chat, None, Some(id), answer) {
-        page.put_with(|out| marker.encode(out));
-        page.finish(false);
-    }
-    Ok(())
-}
+use crate::wire::chat::Outcome;
+use crate::wire::rooms::{Marker, ShardEvent, Subject};
 
 impl Chat {
     /// Moves a member's read marker, never back. The outcome's `seq` is the marker, and its `time` the number of
@@ -73,11 +22,16 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> Done {
         let id = self.checked_room(turn, subject)?;
-        let user = subject.user;
-        let actor = self.reader(id, user, false).map_err(|error| turn.refused(error))?;
+        let Subject { tenant, room, user } = subject;
         let member = self.member(&mut Source::fetched(), id, user);
-        let mut member =
-            member.filter(|_| actor.role.is_member()).ok_or(turn.refused(ErrorCode::NotMember))?;
+        let Some(mut member) = member.filter(|it| it.row.role().is_member()) else {
+            return Err(turn.refused(self.reader(id, user, false).err().unwrap_or(ErrorCode::NotMember)));
+        };
+
+        // A marker that stays unresolved has no room's epoch.
+        let resolved =
+            marker.as_unresolved().and_then(|it| self.resolve_marker(turn, id, user, &member.row, it));
+        let marker = resolved.unwrap_or(marker);
         let epoch = self.room_row(id).epoch;
         let before = self.membership(id, Some(&member));
 
@@ -107,11 +61,11 @@ impl Chat {
         if moves || turn.rules.joining_is_not_reading {
             self.trim_read(id, false);
         }
-        if moves {
-            self.announce_member(id, user, feed);
-        }
 
         let state = self.membership(id, Some(&member));
+        if moves {
+            ShardEvent::Member { tenant, room, user, state, may_read: true }.encode(feed).expect(NEVER_FULL);
+        }
         Ok(Outcome { seq: state.read, time: state.unread(), epoch, ..turn.outcome() })
     }
 

@@ -1,4 +1,4 @@
-//! The methods `read` and `rooms`. With several shards, `rooms` gathers one page from each, and merges them by time.
+//! The method `rooms`. With several shards, it gathers one page from each, and merges them by time.
 //!
 //! Invariant: a reply without `partial` skips no room. It ends before the oldest room of any shard that has more.
 
@@ -24,7 +24,7 @@ use crate::wire::chat::AnswerHead;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::global::Entry;
 use crate::wire::people::Personal;
-use crate::wire::rooms::{Action, Annotation, Guard, InboxItem, Marker, RoomKind, RoomQuery};
+use crate::wire::rooms::{Annotation, InboxItem, RoomKind, RoomQuery};
 
 /// How long a reply waits for a shard. That is several failovers.
 const PARTIAL_AFTER: Duration = Duration::from_secs(2);
@@ -32,23 +32,6 @@ const PARTIAL_AFTER: Duration = Duration::from_secs(2);
 const PATTERNS_MAX: usize = 16 * 1024;
 
 impl Call<'_> {
-    /// Moves the user's read marker, by default to the room's head.
-    pub(crate) fn mark_read(&mut self, seq: Option<u64>) -> Served {
-        // A replica that is behind may have an earlier head, or an earlier room of the same name.
-        let linearizable = seq.is_none() || self.conditions.epoch.is_some();
-        let read = Consistency { linearizable, ..Consistency::default() };
-        let seq = seq.map_or(u64::MAX, |seq| seq.min(u64::MAX - 1));
-        let query = RoomQuery::Marker { tenant: self.user.tenant, room: self.room, seq };
-        self.ask(self.read_before(Step::Read, Question::Rooms(query), &read))
-    }
-
-    pub(super) fn submit_marker(&mut self, mut answer: Answer<'_>) -> Served {
-        self.check_answer(&answer)?;
-        let marker = Marker::decode(&mut answer.items).map_err(|_| ErrorCode::Internal)?;
-        // The marker has the epoch that was checked.
-        self.submit(Action::Read(self.subject(), marker), Guard::default())
-    }
-
     /// Asks for this shard's page of `rooms`, as the whole reply or as part of a gather.
     pub(crate) fn rooms(&mut self, range: InboxRange, read: &Consistency, gather: Option<u64>) -> Served {
         let InboxRange { before, limit, is_hidden } = range;

@@ -12,6 +12,7 @@ mod global;
 mod history;
 mod inbox;
 mod key_search;
+mod markers;
 mod members;
 mod messages;
 mod people;

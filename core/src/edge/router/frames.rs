@@ -6,21 +6,22 @@ use core::time::Duration;
 use zerocopy::FromBytes as _;
 
 use super::Edge;
-use crate::edge::api::{Detail, Method, Output, Refusal, ReplyTo, Served};
+use crate::edge::api::{Conditions, Detail, Method, Output, Refusal, ReplyTo, Served};
+use crate::edge::auth::User;
 use crate::edge::connections::Client;
-use crate::edge::methods::{refusal_of_write, reply_to_write};
+use crate::edge::methods::{Call, refusal_of_write, reply_to_write};
 use crate::edge::shards::Shard;
 use crate::edge::upstream::{Answered, Received, Waiter, Waiting};
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, Transport};
-use crate::types::{Address, ReplicaId, ShardId};
+use crate::types::{Address, ConnectionId, ReplicaId, ShardId};
 use crate::wire::chat::{Command as ChatCommand, Outcome, Publish, RoomEvent};
 use crate::wire::codec::Reader;
 use crate::wire::entry::REQUEST_HEADER;
 use crate::wire::frame::Frame;
 use crate::wire::global::{Entry, Region};
 use crate::wire::people::PersonEvent;
-use crate::wire::rooms::{Action, RoomCommand, ShardEvent};
+use crate::wire::rooms::{Action, Guarded, RoomCommand, ShardEvent};
 
 /// Whether a shard can give this error for a key that it has executed. A client that knows of only one attempt would take
 /// it for proof that nothing was stored (H47).
@@ -101,6 +102,10 @@ impl Edge {
                 self.give_up(alloc::vec![*waiter], ErrorCode::OutcomeUnknown);
             } else if waiter.what == Waiting::Reply(Method::RoomUpdate) {
                 self.on_update_outcome(shard, *waiter, &outcome, commands.clone());
+            } else if waiter.what == Waiting::Reply(Method::Read)
+                && outcome.error == Some(ErrorCode::EpochMismatch)
+            {
+                self.on_refused_marker(shard, *waiter, &outcome, commands.clone());
             } else {
                 self.on_outcome(shard, *waiter, &outcome, commands.clone());
             }
@@ -183,6 +188,29 @@ impl Edge {
         self.conclude(connection, id, served);
     }
 
+    /// Continues with a query if the shard has left a marker unresolved.
+    #[cold]
+    fn on_refused_marker(&mut self, shard: ShardId, waiter: Waiter, outcome: &Outcome, encoded: Reader<'_>) {
+        let Guarded { guard, command, .. } =
+            Guarded::decode(&mut encoded.clone()).expect("this edge encoded it");
+        let Action::Read(subject, marker) = command.action else {
+            unreachable!("`read` has no other command")
+        };
+        let Some(marker) = marker.as_unresolved() else {
+            return self.on_outcome(shard, waiter, outcome, encoded);
+        };
+        if self.end_write(waiter).is_none() {
+            return;
+        }
+
+        let to = ReplyTo { connection: waiter.connection, id: waiter.id, method: Method::Read };
+        let conditions = Conditions { epoch: guard.and_then(|it| it.epoch), ..Conditions::default() };
+        let served = self.user_of_write(to.connection, subject.user).and_then(|user| {
+            Call { conditions, ..self.call(shard, to, &user, subject.room) }.query_marker(marker.seq)
+        });
+        self.conclude(to.connection, to.id, served);
+    }
+
     #[cold]
     fn refusal_of_reply(&self, shard: ShardId, reply: &Publish<'_>, outcome: &Outcome) -> Refusal {
         let upstream = self.shards.upstream(shard);
@@ -210,10 +238,14 @@ impl Edge {
     }
 
     fn search_key(&mut self, shard: ShardId, to: ReplyTo, publish: &Publish<'_>) -> Served {
-        let user = self.connections.user(to.connection)?;
-        // A server token may have sent it as another user.
-        let user = if *user.name == *publish.user { user } else { user.acting_as(Some(publish.user))? };
+        let user = self.user_of_write(to.connection, publish.user)?;
         self.call(shard, to, &user, publish.room).begin_key_search(publish)
+    }
+
+    /// The user with this name, as whom a connection has sent a write. A server token may act as any user.
+    fn user_of_write(&self, connection: ConnectionId, name: &str) -> Result<User, Refusal> {
+        let user = self.connections.user(connection)?;
+        if *user.name == *name { Ok(user) } else { user.acting_as(Some(name)) }
     }
 
     /// Returns the client that has waited, if there still is one.

@@ -145,7 +145,7 @@ impl Support {
         } else if head.more {
             self.wanted = Some((head.thread[0] as u32, now));
         } else {
-            self.denied_at = (!self.rules().guards).then_some(op);
+            self.denied_at = (!self.rules().resolves_markers).then_some(op);
             if from != ONLY_RELEASE {
                 (self.has_rooms, self.has_members) = (Some(true), self.has_members || head.thread[1] > 0);
                 (self.is_current, self.pause) = (true, Duration::ZERO);

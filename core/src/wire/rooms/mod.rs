@@ -5,6 +5,7 @@ mod command;
 pub(super) mod event;
 mod guard;
 mod query;
+mod unresolved;
 
 pub use tigerchat_protocol::names::DIRECT;
 
@@ -16,6 +17,7 @@ pub(crate) use self::guard::{Finding, Guard, Guarded, Texts, UnfitParent, finger
 pub use self::guard::{STRICT_RELEASE, encode_erasure};
 pub(crate) use self::query::Encryption;
 pub use self::query::{Annotation, Asker, InboxItem, MemberItem, RoomInfo, RoomQuery};
+pub(crate) use self::unresolved::UnresolvedMarker;
 use super::codec::{Malformed, Put, Reader};
 use crate::pool::Full;
 

@@ -1,0 +1,41 @@
+//! The method `read`. See `docs/internals/read-markers.md`.
+
+use super::Call;
+use crate::edge::api::{Consistency, Served};
+use crate::edge::upstream::{Answer, Question, Step};
+use crate::errors::ErrorCode;
+use crate::wire::rooms::{Action, Guard, Marker, RoomQuery, UnresolvedMarker};
+
+impl Call<'_> {
+    /// Moves the user's read marker, by default to the room's head.
+    pub(crate) fn mark_read(&mut self, seq: Option<u64>) -> Served {
+        if !self.upstream.support.rules().resolves_markers {
+            return self.query_marker(seq);
+        }
+
+        let client = &self.connections[&self.to.connection];
+        let known_op = client.floors.of(self.upstream.id).max(self.upstream.feed.last_seen());
+        let timeout = u64::try_from(self.env.timeouts.read.as_nanos()).unwrap_or(u64::MAX);
+        let marker =
+            UnresolvedMarker { seq, known_op, deadline: self.env.now.wall.0.saturating_add(timeout) };
+        let guard = Guard { epoch: self.conditions.epoch, ..Guard::default() };
+        self.submit(Action::Read(self.subject(), marker.encoded()), guard)
+    }
+
+    /// Asks a replica for the counts of a marker that the shard does not resolve.
+    pub(crate) fn query_marker(&mut self, seq: Option<u64>) -> Served {
+        // A replica that is behind may have an earlier head, or an earlier room of the same name.
+        let linearizable = seq.is_none() || self.conditions.epoch.is_some();
+        let read = Consistency { linearizable, ..Consistency::default() };
+        let seq = Marker::seq_or_head(seq);
+        let query = RoomQuery::Marker { tenant: self.user.tenant, room: self.room, seq };
+        self.ask(self.read_before(Step::Read, Question::Rooms(query), &read))
+    }
+
+    pub(super) fn submit_marker(&mut self, mut answer: Answer<'_>) -> Served {
+        self.check_answer(&answer)?;
+        let marker = Marker::decode(&mut answer.items).map_err(|_| ErrorCode::Internal)?;
+        // The marker has the epoch that was checked.
+        self.submit(Action::Read(self.subject(), marker), Guard::default())
+    }
+}
