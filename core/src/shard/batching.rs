@@ -1,6 +1,7 @@
 //! When a batch leaves: an edge's request, or a primary's entry.
 //!
-//! Invariant: a batch waits only behind another that is in flight, so an idle shard adds no delay.
+//! Invariant: a batch waits only behind another that is in flight, so an idle shard adds no delay. The exception is a
+//! request that has only subscribers' read markers.
 //!
 //! A batch costs signatures and flushes however small it is. On a local network one small batch is therefore in flight
 //! while the next collects. Over a long distance, small batches are spread evenly over the round trip.

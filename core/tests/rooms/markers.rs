@@ -1,10 +1,11 @@
 //! The queries and commits that a read marker costs.
 
 use serde_json::{Value, json};
+use tigerchat_core::edge::EdgeTimeouts;
 use tigerchat_core::wire::frame::Command;
 
 use super::{harness, harness_of_release, restart_from_checkpoint, team, upgrade};
-use crate::support::gateway::Harness;
+use crate::support::gateway::{Harness, limits};
 use crate::support::users::User;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -136,4 +137,40 @@ fn markers_stop_querying_after_an_upgrade() {
     harness.pass(3_000);
     harness.cluster.lost.push(Command::Query);
     assert_eq!(mark(harness, &mut bob, json!({})).unread, 0);
+}
+
+/// Returns bob on an edge that batches. His marker has waited there for 5 ms.
+fn subscriber_with_waiting_marker(harness: &mut Harness) -> User {
+    let (mut ada, _bob) = team(harness);
+    harness.add_edge_with_timeouts(503, limits(), EdgeTimeouts::recommended());
+    harness.pass(500);
+    let mut bob = harness.user(2, "bob");
+    bob.ok(harness, "subscribe", json!({"room": "team"}));
+    let seq = ada.send(harness, "team", "one");
+    harness.pass(500);
+
+    harness.send(2, bob.connection, &json!({"id": 1, "read": {"room": "team", "seq": seq}}).to_string());
+    harness.pass(5);
+    assert!(replies(harness, &bob).is_empty());
+    bob
+}
+
+#[test]
+fn a_subscribers_marker_shares_the_next_commit_without_delaying_it() {
+    let harness = &mut harness();
+    let bob = subscriber_with_waiting_marker(harness);
+
+    harness.send(2, bob.connection, r#"{"id":2,"publish":{"room":"team","body":"two"}}"#);
+    let replies = replies(harness, &bob);
+    assert_eq!(replies[0]["read"]["unread"], 0);
+    assert_eq!(replies[0]["read"]["op"], replies[1]["publish"]["op"]);
+}
+
+#[test]
+fn a_subscribers_marker_is_committed_alone_after_its_wait() {
+    let harness = &mut harness();
+    let bob = subscriber_with_waiting_marker(harness);
+
+    harness.pass(16);
+    assert_eq!(replies(harness, &bob)[0]["read"]["unread"], 0);
 }

@@ -2,7 +2,7 @@
 
 use super::Call;
 use crate::edge::api::{Consistency, Served};
-use crate::edge::upstream::{Answer, Question, Step};
+use crate::edge::upstream::{Answer, Question, Step, Waiter, Waiting};
 use crate::errors::ErrorCode;
 use crate::wire::rooms::{Action, Guard, Marker, RoomQuery, UnresolvedMarker};
 
@@ -14,12 +14,20 @@ impl Call<'_> {
         }
 
         let client = &self.connections[&self.to.connection];
+        // A subscriber marks what it is pushed, and no person waits for the reply.
+        let can_wait = seq.is_some() && !client.cursors.subscriptions.is_empty();
         let known_op = client.floors.of(self.upstream.id).max(self.upstream.feed.last_seen());
         let timeout = u64::try_from(self.env.timeouts.read.as_nanos()).unwrap_or(u64::MAX);
         let marker =
             UnresolvedMarker { seq, known_op, deadline: self.env.now.wall.0.saturating_add(timeout) };
         let guard = Guard { epoch: self.conditions.epoch, ..Guard::default() };
-        self.submit(Action::Read(self.subject(), marker.encoded()), guard)
+        self.submit(Action::Read(self.subject(), marker.encoded()), guard)?;
+
+        if can_wait {
+            let what = Waiting::Reply(self.to.method);
+            self.upstream.session.defer(Waiter { connection: self.to.connection, id: self.to.id, what });
+        }
+        Ok(())
     }
 
     /// Asks a replica for the counts of a marker that the shard does not resolve.

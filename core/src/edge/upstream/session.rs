@@ -33,6 +33,9 @@ const LATE: u32 = 4;
 /// Maximum requests queued behind the window, as a multiple of the window.
 const WAITING_WINDOWS: usize = 2;
 
+/// A request of only deferred commands waits for this multiple of [`EdgeTimeouts::batch`].
+const DEFERRAL: u32 = 2;
+
 /// A batch of commands that is waiting for the window or has been sent.
 #[derive(Debug)]
 struct Request {
@@ -62,6 +65,8 @@ struct Filling {
     draft: Draft,
     waiters: Vec<Waiter>,
     since: Instant,
+    /// The number of commands that may wait for another command's commit.
+    deferred: usize,
 }
 
 /// The state of the session. See the [module documentation](self).
@@ -259,7 +264,7 @@ impl Session {
             let Some(mut draft) = pool.draft(self.request_max) else { return false };
             draft.resize(REQUEST_HEADER);
             let waiters = self.spare.pop().unwrap_or_default();
-            self.filling = Some(Filling { draft, waiters, since: now });
+            self.filling = Some(Filling { draft, waiters, since: now, deferred: 0 });
         }
         let filling = self.filling.as_mut().expect("just made");
         // Each write to a draft costs an atomic operation, and a command has a dozen fields.
@@ -271,9 +276,18 @@ impl Session {
         true
     }
 
+    /// Lets the command that was just pushed for this waiter wait for another command's commit.
+    pub(crate) fn defer(&mut self, waiter: Waiter) {
+        if let Some(filling) = &mut self.filling
+            && filling.waiters.get(filling.deferred) == Some(&waiter)
+        {
+            filling.deferred += 1;
+        }
+    }
+
     /// Closes the request being filled. Pass its number if it is sent at once, which avoids a later copy.
     fn close_filling(&mut self, number: Option<u64>) {
-        let Some(Filling { mut draft, waiters, since }) = self.filling.take() else { return };
+        let Some(Filling { mut draft, waiters, since, .. }) = self.filling.take() else { return };
         let digest = RequestHeader::digest_of(&draft.bytes()[REQUEST_HEADER..]);
         if let Some(number) = number {
             let header = self.header(number, draft.len() - REQUEST_HEADER, digest);
@@ -319,10 +333,17 @@ impl Session {
 
     /// When the request being filled leaves at the latest, if it waits only because it is small. See [`batching`].
     fn fills_until(&self) -> Option<Instant> {
-        let (filling, last, least) = (self.filling.as_ref()?, self.sent.back()?, self.timeouts.batch);
+        let filling = self.filling.as_ref()?;
+        let least = self.timeouts.batch;
         let is_next = self.waiting.is_empty() && self.sent.len() < self.window;
-        (is_next && !least.is_zero() && !batching::is_full(filling.draft.len(), self.request_max))
-            .then(|| last.sent.after(batching::spacing(least, self.reply_time, self.window as u32)))
+        if !is_next || least.is_zero() || batching::is_full(filling.draft.len(), self.request_max) {
+            return None;
+        }
+
+        let spacing = || batching::spacing(least, self.reply_time, self.window as u32);
+        let spaced = self.sent.back().map(|last| last.sent.after(spacing()));
+        let is_deferred = filling.deferred == filling.waiters.len();
+        spaced.max(is_deferred.then(|| filling.since.after(least * DEFERRAL)))
     }
 
     /// Numbers a request in this session by copying its commands behind a new header.
