@@ -185,6 +185,10 @@ func (l *inboxList) endListing(pages []InboxPage) {
 		return cmp.Or(cmp.Compare(b.Time, a.Time), cmp.Compare(a.Room, b.Room))
 	})
 	last := pages[len(pages)-1]
+	// If the totals changed between pages, they may include a marker that its room lacks. Its push would count twice.
+	l.isStale = l.isStale || slices.ContainsFunc(pages, func(page InboxPage) bool {
+		return page.Unread != last.Unread || page.Mentions != last.Mentions
+	})
 	if isPartial {
 		last.Unread, last.Mentions = max(last.Unread, l.unread), max(last.Mentions, l.mentions)
 	}

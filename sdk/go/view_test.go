@@ -185,6 +185,16 @@ func TestTheInboxKeepsNewerPushesAndTheRoomsOfASilentShard(t *testing.T) {
 	equal(t, []any{len(l.rooms), l.unread, l.isStale}, []any{2, 7, true})
 }
 
+func TestAListingIsRepeatedIfItsPagesHaveDifferentTotals(t *testing.T) {
+	var stale []bool
+	for _, first := range []InboxPage{{Unread: 1}, {Unread: 2}, {Unread: 1, Mentions: 1}} {
+		l := inboxList{size: 9}
+		l.endListing([]InboxPage{first, {Unread: 1}})
+		stale = append(stale, l.isStale)
+	}
+	equal(t, stale, []bool{false, true, true})
+}
+
 func TestAHiddenRoomHasNoLastMessage(t *testing.T) {
 	l := inboxList{size: 9, isHidden: true}
 	l.endListing([]InboxPage{{Rooms: []InboxRoom{{Room: "a", Last: &Event{}}}}})

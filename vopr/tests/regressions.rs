@@ -69,6 +69,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_019_010_065, "the operator repeats a change in the round of a report"),
         (180_022_000_965, "a room's newest entry expires between two signatures of its receipt"),
         (180_020_002_045, "a recovery keeps a new device that the lost replicas never had"),
+        (180_022_001_775, "a room is marked as read between two pages of an inbox"),
         (180_022_003_380, "a client erases an entry between the plan and its step"),
         (180_022_007_120, "a global room that was created immutable waits for its peers after a promotion"),
         (180_022_011_905, "both histories of a recovery create a room at the same op"),

@@ -105,6 +105,19 @@ test("an inbox keeps the rooms of a shard that does not answer, and asks again",
   assert.deepEqual(inbox.current.rooms, []);
 });
 
+test("an inbox lists again if its pages have different totals", async (t) => {
+  const { client, connect, advance } = setUp(t);
+  const socket = await connect();
+  const inbox = client.inbox();
+  inbox.watch(() => {});
+  const other = { room: "b", time: "1", unread: 1 };
+  await socket.take("rooms").reply({ rooms: [{ room: "a", time: "2", unread: 1 }], unread: 2, more: true, before: "2" });
+  await socket.take("rooms").reply({ rooms: [other], unread: 1 });
+  await advance(1000);
+  await socket.take("rooms").reply({ rooms: [{ room: "a", time: "2", unread: 0 }, other], unread: 1 });
+  assert.deepEqual(inbox.current.rooms.map((room) => room.unread), [0, 1]);
+});
+
 const listing = (names: string[], more?: object) => ({
   rooms: names.map((room) => ({ room, time: "1", last: { author: room, body: "text" }, ...more })), more: true,
 });

@@ -44,7 +44,8 @@ export class InboxList {
     this.value = { rooms: rooms.slice(0, size), unread: total("unread"), mentions: total("mentions"), hasMore: last.more || rooms.length > size };
     for (const change of pushes.values()) this.apply(change);
     this.#pushes = undefined;
-    this.stale ||= partial;
+    // If the totals changed between pages, they may include a marker that its room lacks. Its push would count twice.
+    this.stale ||= partial || pages.some((page) => page.unread !== last.unread || page.mentions !== last.mentions);
   }
 
   apply(change: RoomChange): void {

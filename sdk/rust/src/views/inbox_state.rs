@@ -93,6 +93,9 @@ impl InboxState {
 
     pub(super) fn end_listing(&mut self, pages: Vec<Inbox>) {
         let Some(&Inbox { mut unread, mut mentions, more, .. }) = pages.last() else { return };
+        // If the totals changed between pages, they may include a marker that its room lacks. Its push would count twice.
+        self.is_stale |= pages.iter().any(|page| page.unread != unread || page.mentions != mentions);
+
         let (is_partial, pushes) =
             (pages.iter().any(|page| page.partial), self.pushes.take().unwrap_or_default());
         let mut old: BTreeMap<_, _> = self.value.rooms.iter().map(|item| (&item.room, item)).collect();

@@ -195,6 +195,20 @@ fn a_push_outlasts_the_listing_in_flight_and_a_later_marker_needs_none() {
     assert_eq!((state.value().unread, state.is_stale), (0, false));
 }
 
+#[test]
+fn a_listing_is_repeated_if_its_pages_have_different_totals() {
+    for (unread, mentions, is_stale) in [(1, 0, false), (2, 0, true), (1, 1, true)] {
+        let mut pages = listing(&["a"], false);
+        pages[0].unread = unread;
+        pages[0].mentions = mentions;
+        pages.extend(listing(&["b"], false));
+
+        let mut state = InboxState::new(30, false);
+        state.end_listing(pages);
+        assert_eq!(state.is_stale, is_stale);
+    }
+}
+
 fn listing_with_last() -> Vec<Inbox> {
     let mut pages = listing(&["a"], false);
     pages[0].rooms[0].last = Some(parse(message(2)));
