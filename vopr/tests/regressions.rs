@@ -71,6 +71,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_020_002_045, "a recovery keeps a new device that the lost replicas never had"),
         (180_022_001_775, "a room is marked as read between two pages of an inbox"),
         (180_022_003_380, "a client erases an entry between the plan and its step"),
+        (180_022_004_130, "a promoted directory finishes a split whose new shard the model has written to"),
         (180_022_007_120, "a global room that was created immutable waits for its peers after a promotion"),
         (180_022_011_905, "both histories of a recovery create a room at the same op"),
         (180_022_019_320, "a fault is aimed while the directory and the first shard have no files"),

@@ -62,7 +62,13 @@ impl Shards {
 
         copy.iter_mut().for_each(|state| restrict(state, |name| split.moves(name)));
         source.0.iter_mut().for_each(|state| restrict(state, |name| !split.moves(name)));
-        self.versions.insert(split.to, Versions(copy));
+
+        // A promoted directory can finish a split again. A scene that began after the fence has nothing to copy, and may
+        // already have written to the new shard through the other region.
+        let heir = self.versions.entry(split.to).or_default();
+        if copy.iter().any(|state| state.op > 0) {
+            *heir = Versions(copy);
+        }
         if split.moves_all {
             self.versions.remove(&split.from);
         }

@@ -5,6 +5,8 @@ use serde_json::{Value, json};
 use super::{METHODS, answered, assert_violates, ban, commit, login, publish};
 use crate::auditor::{Auditor, Seen};
 use crate::call::{Answer, When};
+use crate::shards::Shards;
+use crate::state::State;
 use crate::{Fork, Repeat, Setup, Split, Verdict};
 
 struct Scene {
@@ -84,6 +86,17 @@ fn a_key_moves_with_its_room() {
 fn the_source_writes_a_moved_room_only_up_to_the_fence() {
     assert_eq!(published().split().judge(ban(5, 3)), Ok(()));
     assert_violates(published().split().judge(ban(6, 3)), "after the fence");
+}
+
+#[test]
+fn a_split_from_before_the_scene_keeps_the_writes_of_its_new_shard() {
+    let Scene { setup, .. } = published().split();
+    let mut shards = Shards::new();
+    shards.extend(1, vec![State { op: 6, ..State::default() }]);
+    shards.extend(2, vec![State { op: 7, ..State::default() }]);
+
+    shards.follow(&setup.splits).unwrap();
+    assert_eq!(shards.get(2).latest().op, 7);
 }
 
 #[test]
