@@ -113,6 +113,7 @@ impl App {
         for exchanges in 0.. {
             assert!(exchanges < EXCHANGES_MAX, "a client is busy without end");
             self.device.process.run_tasks();
+            self.calls.resume();
             self.followers.iter_mut().for_each(|it| it.take_updates(turn, &self.device));
             self.audit.iter_mut().for_each(|audit| audit.take_truth(turn));
             if !self.device.exchange(turn) && !self.device.process.has_work() {

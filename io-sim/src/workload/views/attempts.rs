@@ -10,6 +10,7 @@ use tigerchat_client_sim::{ErrorCode, Failure};
 use tigerchat_core::types::Instant;
 
 use super::proxy::{Command, code_of};
+use super::replies;
 use super::turn::{items, millis, number};
 
 /// From the manual, and not from the client's table of methods.
@@ -34,6 +35,8 @@ struct Call {
     has_met_old_server: bool,
     /// The error of its last reply, or null for a success.
     answer: Option<Value>,
+    /// Its result, after those of a reader's earlier calls.
+    replies: Vec<Value>,
 }
 
 /// Whether an earlier attempt has an unknown outcome.
@@ -79,6 +82,20 @@ impl Call {
         })
     }
 
+    /// Takes a result. If a reader must continue, this becomes its next call.
+    fn on_result(&mut self, now: Instant, method: &str, result: &Value) -> Result<(), String> {
+        self.replies.push(result.clone());
+        if let Some(fault) = replies::fault_of(method, &self.params, &self.replies) {
+            return Err(format!("gets {fault} for {method} {}: {result}", self.params));
+        }
+
+        if let Some(params) = replies::continuation(method, &self.params, &self.replies) {
+            *self =
+                Self { params, begun: now, replies: std::mem::take(&mut self.replies), ..Self::default() };
+        }
+        Ok(())
+    }
+
     fn explains(&self, method: &str, failure: Option<&Failure>) -> bool {
         let has_answer = |code: u32| self.answer.as_ref().is_some_and(|error| error["code"] == code);
         let is_unrepeatable = KEYED.contains(&method) && self.has_met_old_server;
@@ -110,6 +127,16 @@ impl Attempts {
         assert!(earlier.flatten().is_none(), "two calls of {method} overlap");
     }
 
+    /// When the unanswered call of a method began. Each call of a reader has its own timeout.
+    pub(super) fn begun(&self, method: &str) -> Option<Instant> {
+        Some(self.0.get(method)?.as_ref()?.begun)
+    }
+
+    pub(super) fn summary(&self, method: &str) -> Value {
+        let call = self.0.get(method).and_then(Option::as_ref);
+        replies::summary(method, call.map_or(&[], |call| call.replies.as_slice()))
+    }
+
     /// Ends a call, and returns whether its frames explain its outcome.
     pub(super) fn end(&mut self, method: &str, failure: Option<&Failure>) -> bool {
         match self.0.get_mut(method).and_then(Option::take) {
@@ -138,9 +165,10 @@ impl Attempts {
         Ok(())
     }
 
-    pub(super) fn on_frame(&mut self, now: Instant, frame: &Value) {
+    pub(super) fn on_frame(&mut self, now: Instant, frame: &Value) -> Result<(), String> {
         let is_old = |welcome: &Value| items(&welcome["features"]).iter().all(|it| it != "conditions");
-        for call in self.0.values_mut().flatten() {
+        for (method, call) in &mut self.0 {
+            let Some(call) = call else { continue };
             call.has_met_old_server |= frame.get("connect").is_some_and(is_old);
             if call.in_flight.take_if(|id| frame["id"] == *id).is_none() {
                 continue;
@@ -153,8 +181,11 @@ impl Attempts {
                 call.doubt = Doubt::Required;
             } else if !call.is_answered() {
                 call.doubt = call.doubt.max(Doubt::Allowed);
+            } else if error.is_null() {
+                call.on_result(now, method, &frame[*method])?;
             }
         }
+        Ok(())
     }
 
     pub(super) fn on_hang_up(&mut self) {

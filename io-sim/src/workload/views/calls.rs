@@ -4,26 +4,28 @@ use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::Duration;
 
+use serde_json::Value;
 use tigerchat_client_sim::{Error, ErrorCode, Failure, Pending, Receipt, Result, Ticket};
 use tigerchat_core::types::Instant;
 
 use super::device::Device;
 use super::turn::{CONDUCT, OUTBOX, Turn, ready};
 
-type Outcome = Pin<Box<dyn Future<Output = Result<()>>>>;
+type Outcome<T> = Pin<Box<dyn Future<Output = Result<T>>>>;
 
 #[derive(Default)]
 pub(super) struct Calls {
     calls: Vec<Call>,
     writes: Vec<Pending<Receipt>>,
     /// It exists while the outbox has writes.
-    flush: Option<Outcome>,
+    flush: Option<Outcome<()>>,
 }
 
 struct Call {
     method: &'static str,
-    deadline: Instant,
-    outcome: Outcome,
+    begun: Instant,
+    future: Outcome<Value>,
+    outcome: Option<Result<Value>>,
 }
 
 impl Calls {
@@ -39,15 +41,15 @@ impl Calls {
         calls
     }
 
-    pub(super) fn add_call<T>(
-        &mut self,
-        device: &Device,
-        now: Instant,
-        method: &'static str,
-        outcome: impl Future<Output = Result<T>> + 'static,
-    ) {
-        let outcome = Box::pin(async move { outcome.await.map(drop) });
-        self.calls.push(Call { method, deadline: now.after(device.config.call_timeout), outcome });
+    pub(super) fn add_call(&mut self, now: Instant, method: &'static str, future: Outcome<Value>) {
+        self.calls.push(Call { method, begun: now, future, outcome: None });
+    }
+
+    /// Lets each call take its reply. A reader then makes its next call.
+    pub(super) fn resume(&mut self) {
+        for call in self.calls.iter_mut().filter(|call| call.outcome.is_none()) {
+            call.outcome = ready(&mut call.future);
+        }
     }
 
     pub(super) fn add_write(&mut self, turn: &mut Turn<'_, '_>, device: &Device, write: Pending<Receipt>) {
@@ -81,11 +83,16 @@ impl Calls {
 
         self.calls.retain_mut(|call| {
             let method = call.method;
-            let left = call.deadline.since(turn.now().min(call.deadline));
-            let outcome = ready(&mut call.outcome);
+            let deadline =
+                device.attempts.begun(method).unwrap_or(call.begun).after(device.config.call_timeout);
+            let left = deadline.since(turn.now().min(deadline));
+            let outcome = call.outcome.take();
             let is_right = match &outcome {
                 None => !left.is_zero() && !device.is_closed,
-                Some(Ok(())) => device.attempts.end(method, None),
+                Some(Ok(summary)) => {
+                    let expected = device.attempts.summary(method);
+                    device.attempts.end(method, None) && *summary == expected
+                }
                 Some(Err(Error::Failed(failure))) => {
                     let is_explained = device.attempts.end(method, Some(failure));
                     device.is_closed || (is_explained && may_fail(method, failure, left))

@@ -200,7 +200,7 @@ impl Device {
 
         self.pacing.on_frame(now, &value, command);
         self.tokens.on_frame(now, &value, command);
-        self.attempts.on_frame(now, &value);
+        judge(turn, CONDUCT, self.attempts.on_frame(now, &value));
         self.inbox_news.on_frame(&value);
         self.store.on_frame(&value, command);
         self.input(turn, |session| session.on_frame(now, frame.as_bytes()));

@@ -8,7 +8,7 @@ use super::turn::Turn;
 use super::{BACKEND, POPUP, USERS};
 
 /// The methods that would disturb the run, or need what it lacks. The proxy refuses them in place of the edge.
-pub(super) const WITHHELD: [&str; 15] = [
+pub(super) const WITHHELD: [&str; 13] = [
     "room_open",
     "direct_open",
     "receipt",
@@ -22,13 +22,22 @@ pub(super) const WITHHELD: [&str; 15] = [
     "export",
     "import",
     "confirm",
-    "upload",
-    "download",
 ];
 
 impl App {
-    /// Makes a call, unless one of its method is unanswered.
-    fn call<T, F: Future<Output = Result<T>> + 'static>(
+    /// Makes a call whose result the application ignores.
+    pub(super) fn call<T: 'static, F: Future<Output = Result<T>> + 'static>(
+        &mut self,
+        turn: &Turn<'_, '_>,
+        method: &'static str,
+        params: Value,
+        start: impl FnOnce(Client) -> F,
+    ) {
+        self.read(turn, method, params, |client| ignore_result(start(client)));
+    }
+
+    /// Makes a call that gives a summary of its result, unless one of its method is unanswered.
+    pub(super) fn read<F: Future<Output = Result<Value>> + 'static>(
         &mut self,
         turn: &Turn<'_, '_>,
         method: &'static str,
@@ -42,7 +51,7 @@ impl App {
         let known_epoch = params["room"].as_str().map_or(0, |room| self.device.store.known_epoch(room));
         self.device.attempts.begin(turn.now(), method, params, known_epoch);
         let outcome = start(self.client());
-        self.calls.add_call(&self.device, turn.now(), method, outcome);
+        self.calls.add_call(turn.now(), method, Box::pin(outcome));
     }
 
     pub(super) fn delete_popup(&mut self, turn: &Turn<'_, '_>) {
@@ -52,8 +61,8 @@ impl App {
     pub(super) fn mark_read(&mut self, turn: &Turn<'_, '_>, room: &'static str, seq: Option<u64>) {
         let is_offline = self.device.is_offline();
         self.device.store.expect_marker(room, seq, is_offline);
-        let outcome = self.client().read(room, seq);
-        self.calls.add_call(&self.device, turn.now(), "read", outcome);
+        let outcome = ignore_result(self.client().read(room, seq));
+        self.calls.add_call(turn.now(), "read", Box::pin(outcome));
     }
 
     pub(super) fn signal(&mut self, turn: &Turn<'_, '_>, room: &str) {
@@ -85,11 +94,10 @@ impl App {
     /// Makes a read that no view needs. The SDK must be able to parse the edge's reply.
     pub(super) fn look_up(&mut self, turn: &mut Turn<'_, '_>, room: &str) {
         let user = turn.pick(&USERS);
-        match turn.scene.random.below(5) {
+        match turn.scene.random.below(4) {
             0 => self.call(turn, "room_info", json!({"room": room}), |it| it.room_info(room)),
             1 => self.call(turn, "whoami", json!({}), |it| it.whoami()),
             2 => self.call(turn, "status", json!({}), |it| it.status()),
-            3 => self.call(turn, "devices", json!({"users": [user]}), |it| it.devices(&[user])),
             _ => {
                 let query = ListQuery::default().after(user).limit(1).linearizable();
                 let params = json!({"room": room, "after": user, "limit": 1, "consistency": "linearizable"});
@@ -144,17 +152,13 @@ impl App {
                 let params = json!({"room": room, "to": "west", "position": "p"});
                 self.call(turn, method, params, |it| it.confirm(room, "west", "p"));
             }
-            "upload" => {
-                let params = json!({"room": room, "size": 2, "sha256": "s", "content_type": "t"});
-                self.call(turn, method, params, |it| it.upload_url(room, 2, "s", "t"));
-            }
-            "download" => {
-                let params = json!({"room": room, "seq": 2, "attachment": "a", "name": "n"});
-                self.call(turn, method, params, |it| it.download_url(room, 2, "a", "n"));
-            }
             _ => unreachable!("{method} has no call"),
         }
     }
+}
+
+async fn ignore_result<T>(outcome: impl Future<Output = Result<T>>) -> Result<Value> {
+    outcome.await.map(|_| json!([]))
 }
 
 /// A body from which a subscriber can tell whether the signal has the right user and room.

@@ -16,6 +16,8 @@ mod interface;
 mod markers;
 mod pacing;
 mod proxy;
+mod readers;
+mod replies;
 mod rooms;
 mod steps;
 mod store;

@@ -1,7 +1,8 @@
 //! A proxy in front of an application, for what the protocol allows but a short run seldom has.
 //!
 //! Invariant: no answer of the proxy is false. A command that it refuses as not executed is not forwarded, and a key that
-//! it calls forgotten is never forwarded again. Only the entries that its [`Forks`] take back are false.
+//! it calls forgotten is never forwarded again. Only the entries that its [`Forks`] take back are false, and
+//! the URLs of attachments, which nobody uses.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -209,6 +210,9 @@ impl Proxy {
         if let Some(error) = refusal {
             return self.link.inputs.push_back(Input::of(json!({"id": command.id, "error": error})));
         }
+        if let Some(reply) = signed_url(&command) {
+            return self.link.inputs.push_back(Input::of(reply));
+        }
         if self.forks.is_some() && ["connect", "subscribe"].contains(&&*command.method) {
             frame = command.frame();
         }
@@ -318,6 +322,14 @@ impl Proxy {
             None if value["presence"]["more"] == true && !turn.scene.is_at_rest => {
                 self.change_presence_after(&command.params["room"], value);
             }
+            None if items(&value["users"]["users"]).len() > 1
+                && !turn.scene.is_at_rest
+                && turn.percent(50) =>
+            {
+                value["users"]["users"] = json!([value["users"]["users"][0]]);
+                value["users"]["more"] = json!(true);
+                self.link.inputs.push_back(Input::of(value));
+            }
             None if value["rooms"].is_object() && self.injects(turn) => {
                 let page = json!({"rooms": [], "unread": 0, "more": false, "partial": true});
                 self.link.inputs.push_back(Input::of(json!({"id": command.id, "rooms": page})));
@@ -374,6 +386,21 @@ impl Proxy {
 
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.link.delayed.keys().next().map(|(at, _)| *at)
+    }
+}
+
+/// The reply to `upload` or `download`. The applications' tenant has no store of attachments.
+fn signed_url(command: &Command) -> Option<Value> {
+    let Command { id, method, .. } = command;
+    let mut result = json!({"url": format!("files/{id}"), "expires_at": "1"});
+    match &**method {
+        "upload" => {
+            result["attachment"] = json!(format!("{id:048x}"));
+            result["headers"] = json!([{"name": "size", "value": "2"}]);
+            Some(json!({"id": id, "upload": result}))
+        }
+        "download" => Some(json!({"id": id, "download": result})),
+        _ => None,
     }
 }
 

@@ -63,7 +63,8 @@ impl App {
         for _ in 0..turn.pick(&[1, 1, 2, 3]) {
             match turn.scene.random.below(100) {
                 0..22 => self.publish(turn, room),
-                22..48 => self.change_message(turn, room),
+                22..25 => self.read_as_user(turn, room),
+                25..48 => self.change_message(turn, room),
                 48..66 => self.use_timeline(turn),
                 66..69 => self.open_timeline(turn),
                 69..81 => self.use_subscription(turn, room),
@@ -262,6 +263,7 @@ impl App {
                 Some(entry) => (json!({"seq": entry.seq}), client.erase(room, entry.seq)),
                 None => return,
             },
+            75..81 => return self.read_as_backend(turn, room),
             _ => return self.publish(turn, room),
         };
         self.track(turn, room, fields, write);
