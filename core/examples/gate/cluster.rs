@@ -5,7 +5,7 @@ use std::mem::take;
 use std::time::Duration;
 
 use tigerchat_core::chat::{Chat, Limits};
-use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits};
+use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits, EdgeTimeouts};
 use tigerchat_core::io::{
     Clients, Clock, CloseCode, DiskOp, EdgeEvent, Event, Fatal, FileId, Io, Network, Storage,
 };
@@ -141,7 +141,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(timeouts: EdgeTimeouts) -> Self {
         let now = Now { mono: Instant(1_000_000_000), wall: UnixNanos(1_700_000_000_000_000_000) };
         let outbox = Outbox { now, frames: Vec::new(), disk_ops: Vec::new(), output: Vec::new() };
         let mut cluster = Self {
@@ -160,7 +160,7 @@ impl Cluster {
         for (host, ops) in cluster.hosts.iter_mut().zip(opened) {
             ops.into_iter().for_each(|op| host.complete(op));
         }
-        cluster.add_edge();
+        cluster.add_edge(timeouts);
         cluster.run_until(|it| it.edge().is_ready() && it.replicas().all(|replica| replica.release() >= 2));
         cluster
     }
@@ -180,7 +180,7 @@ impl Cluster {
         self.hosts.push(host);
     }
 
-    fn add_edge(&mut self) {
+    fn add_edge(&mut self, timeouts: EdgeTimeouts) {
         let limits = EdgeLimits::for_shard(LAYOUT.entry_max(), 8);
         let config = EdgeConfig {
             cluster: CLUSTER,
@@ -193,7 +193,13 @@ impl Cluster {
             hears_once: true,
         };
         let mut node = Node::new();
-        node.set_edge(Edge::new(config, Pool::lazy(&limits.pool_classes(64)), [7; 32], self.now()));
+        node.set_edge(Edge::with_timeouts(
+            config,
+            timeouts,
+            Pool::lazy(&limits.pool_classes(64)),
+            [7; 32],
+            self.now(),
+        ));
         self.hosts.push(Host { node, disk: Vec::new(), inbox: Vec::new() });
     }
 

@@ -3,12 +3,14 @@
 //! It prints the processor features that libraries choose their code by, and then each workload's name as it ends.
 
 mod application;
+mod bystander;
 mod cluster;
 
 use std::hint::black_box;
 use std::ops::Range;
 
 use cluster::Cluster;
+use tigerchat_core::edge::EdgeTimeouts;
 use tigerchat_core::io::{EdgeEvent, Transport};
 use tigerchat_core::types::ConnectionId;
 
@@ -127,7 +129,7 @@ fn features() -> Vec<&'static str> {
 
 fn main() {
     println!("{}", features().join(" "));
-    let mut it = Workloads { cluster: Cluster::new(), published: 0 };
+    let mut it = Workloads { cluster: Cluster::new(EdgeTimeouts::default()), published: 0 };
     it.connect(0..1, "ada");
     let open = |room| format!(r#"{{"id":{},"room_open":{{"room":"room-{room}"}}}}"#, room + 1);
     it.ask(&(0..=ROOMS).map(open).collect::<Vec<_>>(), r#""room_open""#, ROOMS + 1);
@@ -150,4 +152,7 @@ fn main() {
     });
 
     it.count_application();
+
+    it.cluster = Cluster::new(EdgeTimeouts::recommended());
+    it.count_bystander();
 }

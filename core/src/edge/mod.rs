@@ -63,4 +63,6 @@ pub use self::router::Edge;
 pub use self::sweeps::Removal;
 #[doc(hidden)]
 pub use self::sweeps::{LookedUp, Lookup, StoreMatch, StoreReport};
+#[doc(hidden)]
+pub use self::upstream::AdmissionEvent;
 pub use self::webhooks::{Delivery, DeliveryOutcome, WEBHOOK_EVENTS, Webhook, WebhookStatus};

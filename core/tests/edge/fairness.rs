@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::gateway::{Harness, seqs};
-use tigerchat_core::edge::EdgeLimits;
+use tigerchat_core::edge::{EdgeLimits, EdgeTimeouts};
 use tigerchat_core::io::*;
 use tigerchat_core::types::ConnectionId;
 
@@ -343,4 +343,53 @@ fn the_pool_grows_with_the_connection_limit() {
     let growth: Vec<usize> =
         small.iter().zip(&large).map(|(small, large)| large.count / small.count).collect();
     assert_eq!(growth, [50, 50, 50, 50, 50, 50, 1], "the last class holds requests to the shard");
+}
+
+const PUBLISH: &[u8] = br#"{"id":9,"publish":{"room":"general","body":"x"}}"#;
+
+/// An edge with a server's timeouts, where four backends have sent 100 publishes each, and then connection 5 one.
+fn burst_and_bystander() -> Harness {
+    let mut harness = Harness::with_slots(1_024);
+    harness.add_edge_with_timeouts(503, EdgeLimits::for_shard(2 * 4032, 4), EdgeTimeouts::recommended());
+    harness.pass(100);
+    for id in 1..=5 {
+        harness.client(EDGE, id, "ada");
+    }
+
+    let publish = |id| EdgeEvent::Frame { connection: ConnectionId(id), bytes: PUBLISH };
+    harness.turn(EDGE, (0..400).map(|number| publish(1 + number / 100)));
+    harness.turn(EDGE, Some(publish(5)));
+    harness
+}
+
+fn acknowledged_seqs(harness: &mut Harness, connection: u64) -> Vec<u64> {
+    let frames = harness.frames(ConnectionId(connection));
+    let replies = frames.iter().filter_map(|frame| frame.strip_prefix(r#"{"id":9,"publish":{"seq":""#));
+    replies.map(|rest| rest.split_once('"').unwrap().0.parse().unwrap()).collect()
+}
+
+#[test]
+fn a_light_sender_waits_behind_the_budget_and_one_turn_of_each_heavy_sender() {
+    let mut harness = burst_and_bystander();
+    harness.pass(500);
+
+    // The budget, the backends' first turns, and their turns while the light sender waits.
+    assert_eq!(acknowledged_seqs(&mut harness, 5), [64 + 4 + 4 + 1]);
+    for backend in 1..=4 {
+        assert_eq!(acknowledged_seqs(&mut harness, backend).len(), 100);
+    }
+}
+
+#[test]
+fn h47_commands_that_wait_for_their_turn_time_out_once_and_still_commit() {
+    let mut harness = burst_and_bystander();
+    (1..3).for_each(|at| harness.cluster.crash(at));
+    wait(&mut harness, 52);
+    assert_eq!(harness.frames(ConnectionId(4)).concat().matches(r#""code":12002"#).count(), 100);
+
+    (1..3).for_each(|at| harness.cluster.start(at));
+    harness.pass(4_000);
+    let frames = harness.frames(ConnectionId(4));
+    assert_eq!(seqs(&frames).len(), 401);
+    assert!(!frames.concat().contains(r#"{"id":9,"#));
 }

@@ -1,4 +1,4 @@
-//! The optional features of edges that a run enables, and the observations that the rate limit needs.
+//! The optional features of edges that a run enables, and the observations that their checkers need.
 
 use tigerchat_core::edge::{Edge, Rate, RateLimits};
 
@@ -8,7 +8,7 @@ use crate::observe::history::clients::ClientEvent;
 use crate::workload::users::Kind;
 use crate::world::World;
 use crate::world::network::Place;
-use crate::world::process::Act;
+use crate::world::process::{Act, Role};
 use crate::world::random::{Ppm, Random};
 
 /// The share of runs in which some subscribers get counts in place of presence pushes.
@@ -17,6 +17,8 @@ const COUNTS: Ppm = 300_000;
 const RATE_LIMITED: Ppm = 80_000;
 /// The share of runs whose edges filter their feeds.
 const FILTERED: Ppm = 500_000;
+/// The share of runs whose edges have a budget of commands, as servers do.
+const BUDGETED: Ppm = 600_000;
 
 /// The options of all edges of a run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,6 +29,8 @@ pub(crate) struct EdgeOptions {
     pub(crate) user_rate: Option<(u32, u32)>,
     /// Edges of release 2 ask only for the events that they need.
     pub(crate) filters_feeds: bool,
+    /// The cap on each budget of commands. A small cap makes the users' bursts wait for their turns.
+    pub(crate) budget_max: Option<usize>,
 }
 
 impl EdgeOptions {
@@ -41,10 +45,14 @@ impl EdgeOptions {
         let user_rate = (!has_crowd && random.chance(RATE_LIMITED))
             .then(|| (*random.pick(&[100, 250, 500]), *random.pick(&[8, 16, 40])));
         let filters_feeds = Random::new(seed, "feed filter", 0).chance(FILTERED);
-        Self { counts_above, user_rate, filters_feeds }
+        let budget_max = random.chance(BUDGETED).then(|| *random.pick(&[4, 8, 16, 1_024]));
+        Self { counts_above, user_rate, filters_feeds, budget_max }
     }
 
     pub(crate) fn apply(self, edge: &mut Edge) {
+        if let Some(budget_max) = self.budget_max {
+            edge.trace_admission(budget_max);
+        }
         if let Some(users) = self.counts_above {
             edge.set_presence_counts_above(users);
         }
@@ -69,6 +77,7 @@ impl World<'_> {
         self.observe_served_bodies(place, acts);
         self.observe_webhook_reads(place, acts);
         self.aim_at_deleter(place, acts);
+        self.observe_admission(place);
         let Some((per_second, burst)) = self.users.edge_options.user_rate else { return };
         let process = &mut self.processes[place];
         let (edge, at) = ((place, process.life), process.skew.read(self.now).mono);
@@ -85,6 +94,16 @@ impl World<'_> {
                     burst,
                 });
             }
+        }
+    }
+
+    fn observe_admission(&mut self, place: Place) {
+        let process = &mut self.processes[place];
+        let Role::Edge(number) = process.role else { return };
+        let Some(edge) = process.node.as_mut().and_then(|node| node.edge_mut()) else { return };
+
+        for (shard, events) in edge.take_admission_traces() {
+            self.observe_client(ClientEvent::Admission { edge: number, shard, events });
         }
     }
 

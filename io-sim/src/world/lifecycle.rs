@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use tigerchat_core::edge::Edge;
+use tigerchat_core::edge::{Edge, EdgeTimeouts};
 use tigerchat_core::io::Fatal;
 use tigerchat_core::node::Node;
 use tigerchat_core::types::{Address, EdgeId};
@@ -91,6 +91,9 @@ impl World<'_> {
         }
         let (process, mut timeouts) = (&self.processes[place], edge_timeouts());
         timeouts.batch = self.pacing.timeouts.batch;
+        if self.users.edge_options.budget_max.is_some() {
+            timeouts.queue = EdgeTimeouts::recommended().queue;
+        }
         let mut started =
             Edge::with_timeouts(config, timeouts, process.pool.clone(), seed, process.time(self.now));
         if process.binary == crate::operator::upgrade::OLD {

@@ -118,6 +118,7 @@ impl Suite {
                 Box::new(presence_view::PresenceView::default()),
                 Box::new(slow_consumer::SlowConsumer),
                 Box::new(rate_limit::RateLimit::default()),
+                Box::new(client::fairness::Fairness::default()),
                 Box::new(rooms::access::Access::default()),
                 Box::new(rooms::unread::Unread::default()),
                 Box::new(rooms::key_search::KeySearch::default()),

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 /// How long an edge waits for its shard and its clients. Safety depends on none of these values.
 ///
-/// The defaults suit a local network. Every value but `batch` must be greater than zero: a timer with a
+/// The defaults suit a local network. Every value but `batch` and `queue` must be greater than zero: a timer with a
 /// period of zero is always due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -65,6 +65,9 @@ pub struct EdgeTimeouts {
     pub presence_retry: Duration,
     /// How long a small request waits behind the one in flight on a local network. With zero, it does not wait.
     pub batch: Duration,
+    /// The delay that the edge's commands in flight may add to a shard's replies. Further commands wait at the edge, where
+    /// senders take turns. With zero, commands are sent in the order of their arrival.
+    pub queue: Duration,
 }
 
 impl Default for EdgeTimeouts {
@@ -93,14 +96,15 @@ impl Default for EdgeTimeouts {
             client_login: Duration::from_secs(30),
             presence_retry: Duration::from_secs(60),
             batch: Duration::ZERO,
+            queue: Duration::ZERO,
         }
     }
 }
 
 impl EdgeTimeouts {
-    /// The defaults with batching, as servers run.
+    /// The defaults with batching and fair queueing, as servers run.
     #[must_use]
     pub fn recommended() -> Self {
-        Self { batch: Duration::from_millis(10), ..Self::default() }
+        Self { batch: Duration::from_millis(10), queue: Duration::from_millis(5), ..Self::default() }
     }
 }

@@ -18,7 +18,7 @@ pub struct ConnectionMap<T> {
 }
 
 /// It needs no seed, because the server assigns the ids.
-fn hash(id: ConnectionId) -> u64 {
+pub(crate) fn hash_connection(id: ConnectionId) -> u64 {
     let product = id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     product ^ product >> 32
 }
@@ -42,7 +42,7 @@ impl<T> ConnectionMap<T> {
 
     #[must_use]
     pub fn get(&self, id: &ConnectionId) -> Option<&T> {
-        self.table.find(hash(*id), |(key, _)| key == id).map(|(_, value)| &**value)
+        self.table.find(hash_connection(*id), |(key, _)| key == id).map(|(_, value)| &**value)
     }
 
     #[must_use]
@@ -51,20 +51,21 @@ impl<T> ConnectionMap<T> {
     }
 
     pub fn get_mut(&mut self, id: &ConnectionId) -> Option<&mut T> {
-        self.table.find_mut(hash(*id), |(key, _)| key == id).map(|(_, value)| &mut **value)
+        self.table.find_mut(hash_connection(*id), |(key, _)| key == id).map(|(_, value)| &mut **value)
     }
 
     /// Adds a value, or replaces that of `id`.
     pub fn insert(&mut self, id: ConnectionId, value: T) {
         self.order.insert(id);
         self.table
-            .entry(hash(id), |(key, _)| *key == id, |(key, _)| hash(*key))
+            .entry(hash_connection(id), |(key, _)| *key == id, |(key, _)| hash_connection(*key))
             .insert((id, Box::new(value)));
     }
 
     pub fn remove(&mut self, id: &ConnectionId) -> Option<T> {
         self.order.remove(id);
-        let ((_, value), _) = self.table.find_entry(hash(*id), |(key, _)| key == id).ok()?.remove();
+        let ((_, value), _) =
+            self.table.find_entry(hash_connection(*id), |(key, _)| key == id).ok()?.remove();
         Some(*value)
     }
 
@@ -85,7 +86,10 @@ impl<T> ConnectionMap<T> {
 
     pub fn for_each_mut(&mut self, mut visit: impl FnMut(ConnectionId, &mut T)) {
         for id in &self.order {
-            visit(*id, &mut self.table.find_mut(hash(*id), |(key, _)| key == id).expect("listed").1);
+            visit(
+                *id,
+                &mut self.table.find_mut(hash_connection(*id), |(key, _)| key == id).expect("listed").1,
+            );
         }
     }
 }

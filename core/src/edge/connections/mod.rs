@@ -23,6 +23,7 @@ pub(crate) use self::connection::{Connection, share};
 use self::drain::Drain;
 pub(crate) use self::lines::LineState;
 pub use self::map::ConnectionMap;
+pub(crate) use self::map::hash_connection;
 pub(crate) use self::rate::{Buckets, Limited, RateLimiter};
 pub use self::rate::{Rate, RateLimits};
 use self::shares::Logins;

@@ -75,6 +75,8 @@ pub(crate) struct Env {
     pub(crate) refusals: [u64; REGISTRY.len()],
     /// Refusals of the id of a later fork. They are counted through a shared reference.
     pub(crate) later_history_refusals: AtomicU64,
+    /// In a simulation that traces the admission of commands, the largest budget of a session.
+    pub(crate) traced_budget: Option<usize>,
     lineage: Lineage,
     aligns_ticks: bool,
 }
@@ -105,6 +107,7 @@ impl Env {
             request_latency: Histogram::default(),
             refusals: [0; REGISTRY.len()],
             later_history_refusals: AtomicU64::new(0),
+            traced_budget: None,
             lineage: Lineage::default(),
             aligns_ticks: false,
         }

@@ -15,11 +15,12 @@ use crate::edge::codec::Encoding;
 use crate::edge::config::{EdgeLimits, GlobalPolicy, Regions, TokenEntry};
 use crate::edge::connections::{Rate, RateLimits};
 use crate::edge::fanout::Bus;
+use crate::edge::upstream::AdmissionEvent;
 use crate::edge::webhooks::{Delivery, DeliveryOutcome, Refused, Webhook};
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffects, Transport};
 use crate::order::Collect as _;
-use crate::types::{ConnectionId, Now, TenantId};
+use crate::types::{ConnectionId, Now, ShardId, TenantId};
 use crate::wire::rooms::Quotas;
 
 impl Edge {
@@ -133,6 +134,20 @@ impl Edge {
     /// connections. A tenant that is not listed can add nothing. An empty list, the default, turns all that off.
     pub fn set_fair_shares(&mut self, tenants: &[(TenantId, Quotas)]) {
         self.env.routing.set_shares(tenants);
+    }
+
+    /// For the simulator: caps each shard's budget of commands, and records their admission. Call it on a new edge.
+    #[doc(hidden)]
+    pub fn trace_admission(&mut self, budget_max: usize) {
+        self.env.traced_budget = Some(budget_max);
+        self.shards.iter_mut().for_each(|shard| shard.upstream.session.trace_admission(budget_max));
+    }
+
+    /// The events that each shard has recorded since the last call.
+    #[doc(hidden)]
+    pub fn take_admission_traces(&mut self) -> Vec<(ShardId, Vec<AdmissionEvent>)> {
+        let traces = self.shards.iter_mut().map(|it| (it.upstream.id, it.upstream.session.take_trace()));
+        traces.filter(|(_, events)| !events.is_empty()).collect()
     }
 
     /// Replaces the webhooks. One that keeps its tenant and name keeps its state. A new one starts at its stored

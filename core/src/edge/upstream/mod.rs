@@ -22,6 +22,7 @@ pub(crate) use self::pending::{
 };
 use self::reads::Reads;
 pub(crate) use self::reads::{Answer, NewRead, Question, Read};
+pub use self::session::AdmissionEvent;
 pub(crate) use self::session::{Answered, Session};
 use self::support::Support;
 use super::env::{EdgeTimer, Env};

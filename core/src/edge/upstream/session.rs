@@ -4,12 +4,20 @@
 //! Unanswered requests are resent unchanged to the current primary. After an eviction they are resent in the
 //! same order in a new session, which their idempotency keys make safe (H45).
 
+mod admission;
+mod backlog;
+mod budget;
+
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use zerocopy::IntoBytes;
 
+pub use self::admission::AdmissionEvent;
+use self::admission::Charge;
+use self::backlog::Backlog;
+use self::budget::Budget;
 use super::pending::{Waiter, Waiting};
 use crate::edge::config::EdgeTimeouts;
 use crate::edge::env::Env;
@@ -32,6 +40,8 @@ use crate::wire::rooms::Guarded;
 const LATE: u32 = 4;
 /// Maximum requests queued behind the window, as a multiple of the window.
 const WAITING_WINDOWS: usize = 2;
+/// The size of the backlog, in windows of full requests. One connection can take half of it.
+const BACKLOG_WINDOWS: usize = 6;
 
 /// A request of only deferred commands waits for this multiple of [`EdgeTimeouts::batch`].
 const DEFERRAL: u32 = 2;
@@ -44,6 +54,9 @@ struct Request {
     /// The request header followed by the commands.
     payload: SharedBuffer,
     waiters: Vec<Waiter>,
+    charge: Charge,
+    /// The clients' commands in flight when it was sent, including its own.
+    load: usize,
     sent: Instant,
     /// Sent more than once, so its reply is not a valid round-trip sample.
     again: bool,
@@ -64,6 +77,7 @@ struct Search {
 struct Filling {
     draft: Draft,
     waiters: Vec<Waiter>,
+    charge: Charge,
     since: Instant,
     /// The number of commands that may wait for another command's commit.
     deferred: usize,
@@ -111,6 +125,11 @@ pub(crate) struct Session {
     /// Consecutive resends without a reply.
     resends: u32,
     next_number: u64,
+    backlog: Backlog,
+    budget: Budget,
+    /// The clients' commands in all unanswered requests. They count against the budget.
+    admitted: usize,
+    trace: Option<Vec<AdmissionEvent>>,
     filling: Option<Filling>,
     waiting: VecDeque<Request>,
     sent: VecDeque<Request>,
@@ -141,7 +160,7 @@ impl Session {
         let window = usize::from(config.limits.window.max(1));
         // In flight, queued, and the one being filled.
         let held_max = (1 + WAITING_WINDOWS) * window + 1;
-        Self {
+        let mut session = Self {
             cluster: config.cluster,
             shard,
             edge: config.edge,
@@ -155,8 +174,15 @@ impl Session {
             next_number: 1,
             waiting: VecDeque::with_capacity(held_max),
             sent: VecDeque::with_capacity(window),
+            backlog: Backlog::new(BACKLOG_WINDOWS * window * config.limits.request as usize),
+            budget: Budget::new(timeouts.queue),
             ..Self::default()
+        };
+
+        if let Some(budget_max) = env.traced_budget {
+            session.trace_admission(budget_max);
         }
+        session
     }
 
     pub(crate) fn address(&self, replica: ReplicaId) -> Address {
@@ -229,14 +255,15 @@ impl Session {
 
     /// Number of unanswered requests, and how many of them are in flight.
     pub(crate) fn holds(&self) -> (usize, usize) {
-        (usize::from(self.filling.is_some()) + self.waiting.len() + self.sent.len(), self.sent.len())
+        let is_filling = self.filling.is_some() || !self.backlog.is_empty();
+        (usize::from(is_filling) + self.waiting.len() + self.sent.len(), self.sent.len())
     }
 
     /// Whether a command of this connection is unanswered.
     pub(super) fn has_write_of(&self, connection: ConnectionId) -> bool {
         let closed = self.sent.iter().chain(&self.waiting).map(|request| &request.waiters);
         let all = closed.chain(self.filling.iter().map(|filling| &filling.waiters));
-        all.flatten().any(|waiter| waiter.connection == connection)
+        self.backlog.has_command_of(connection) || all.flatten().any(|waiter| waiter.connection == connection)
     }
 
     /// The limits of the two numbers that [`Self::holds`] returns.
@@ -244,11 +271,13 @@ impl Session {
         (self.held_max, self.window)
     }
 
-    /// Appends a command to the request being filled. Returns false if the queue or the pool is full.
-    pub(crate) fn push(&mut self, command: &Guarded<'_>, waiter: Waiter, now: Instant, pool: &Pool) -> bool {
-        let size = command.size();
+    /// Appends the command in `encoded` to the request being filled. Returns false if the queue or the pool is full.
+    fn append(&mut self, waiter: Waiter, since: Instant, pool: &Pool) -> bool {
+        let size = self.encoded.len();
         let fits = |filling: &Filling| {
-            filling.draft.len() + size <= self.request_max && filling.waiters.len() < self.commands_max
+            filling.draft.len() + size <= self.request_max
+                && filling.waiters.len() < self.commands_max
+                && filling.charge.commands < self.charge_max()
         };
         if self.filling.as_ref().is_some_and(|filling| !fits(filling)) {
             if self.waiting.len() >= WAITING_WINDOWS * self.window {
@@ -264,14 +293,13 @@ impl Session {
             let Some(mut draft) = pool.draft(self.request_max) else { return false };
             draft.resize(REQUEST_HEADER);
             let waiters = self.spare.pop().unwrap_or_default();
-            self.filling = Some(Filling { draft, waiters, since: now, deferred: 0 });
+            self.filling = Some(Filling { draft, waiters, charge: Charge::default(), since, deferred: 0 });
         }
         let filling = self.filling.as_mut().expect("just made");
-        // Each write to a draft costs an atomic operation, and a command has a dozen fields.
-        self.encoded.clear();
-        if command.encode(&mut self.encoded).and_then(|()| filling.draft.extend(&self.encoded)).is_err() {
+        if filling.draft.extend(&self.encoded).is_err() {
             return false;
         }
+        filling.since = filling.since.min(since);
         filling.waiters.push(waiter);
         true
     }
@@ -287,7 +315,7 @@ impl Session {
 
     /// Closes the request being filled. Pass its number if it is sent at once, which avoids a later copy.
     fn close_filling(&mut self, number: Option<u64>) {
-        let Some(Filling { mut draft, waiters, since, .. }) = self.filling.take() else { return };
+        let Some(Filling { mut draft, waiters, charge, since, .. }) = self.filling.take() else { return };
         let digest = RequestHeader::digest_of(&draft.bytes()[REQUEST_HEADER..]);
         if let Some(number) = number {
             let header = self.header(number, draft.len() - REQUEST_HEADER, digest);
@@ -295,8 +323,18 @@ impl Session {
             self.next_number = number + 1;
         }
         let (payload, number) = (draft.seal(), number.unwrap_or(0));
-        let request =
-            Request { number, digest, payload, waiters, sent: since, again: false, is_repeat: false, since };
+        let request = Request {
+            number,
+            digest,
+            payload,
+            waiters,
+            charge,
+            load: 0,
+            sent: since,
+            again: false,
+            is_repeat: false,
+            since,
+        };
         self.waiting.push_back(request);
     }
 
@@ -316,8 +354,12 @@ impl Session {
         if self.session == 0 {
             return;
         }
+
+        self.admit_backlog(now, pool);
         while self.sent.len() < self.window {
-            if self.waiting.is_empty() && self.fills_until().is_none_or(|at| at <= now) {
+            if self.waiting.is_empty()
+                && (self.is_filling_due() || self.fills_until().is_none_or(|at| at <= now))
+            {
                 self.close_filling(Some(self.next_number));
             }
             let Some(mut request) = self.waiting.pop_front() else { return };
@@ -326,6 +368,7 @@ impl Session {
                 return;
             }
             (request.sent, request.again) = (now, false);
+            request.load = self.sent.iter().fold(request.charge.commands, |sum, it| sum + it.charge.commands);
             effects.push(self.send(&request));
             self.sent.push_back(request);
         }
@@ -377,7 +420,12 @@ impl Session {
     pub(crate) fn forget_requests(&mut self) -> Vec<Waiter> {
         assert_eq!((self.session, self.sent.len()), (0, 0), "what is sent belongs to a session");
         let waiting = self.waiting.drain(..).flat_map(|request| request.waiters);
-        waiting.chain(self.filling.take().into_iter().flat_map(|filling| filling.waiters)).collect()
+        let mut waiters =
+            waiting.chain(self.filling.take().into_iter().flat_map(|filling| filling.waiters)).collect();
+
+        self.release(self.admitted);
+        self.refuse_backlog(&mut waiters);
+        waiters
     }
 
     /// Keeps an answered request's waiter list for reuse, to avoid allocation.
@@ -519,9 +567,11 @@ impl Session {
         }
         self.view = self.view.max(header.view.get());
         (self.search, self.resends) = (None, 0);
-        let Request { waiters, since, sent, again, payload, is_repeat, .. } =
+        let Request { waiters, since, sent, again, payload, is_repeat, charge, load, .. } =
             self.sent.pop_front().expect("looked at");
+        self.release(charge.commands);
         if !again {
+            self.budget.on_reply(load, now.since(sent), now);
             self.reply_time = (self.reply_time * 7 + now.since(sent)) / 8;
         }
         Answered::Reply { waiters, since, request: payload, is_repeat }
@@ -530,6 +580,7 @@ impl Session {
     /// Adopts the shard's request limits, which may be lower than the edge was started with. Returns the
     /// waiters of queued requests that no longer fit.
     fn learn_sizes(&mut self, sizes: &[u8]) -> Vec<Waiter> {
+        let assumed_max = self.request_max;
         let mut sizes = Reader::new(sizes);
         if let (Ok(request), Ok(window @ 1..)) = (sizes.u32(), sizes.u32()) {
             self.request_max = self.request_max.min(request as usize);
@@ -540,13 +591,21 @@ impl Session {
         let (request_max, commands_max) = (self.request_max, self.commands_max);
         let fits = |one: &Request| one.payload.len() <= request_max && one.waiters.len() <= commands_max;
         let mut refused = Vec::new();
+        let mut released = 0;
         self.waiting.retain_mut(|one| {
             let is_kept = fits(one);
             if !is_kept {
                 refused.append(&mut one.waiters);
+                released += one.charge.commands;
             }
             is_kept
         });
+        self.release(released);
+
+        // A command that no longer fits would block the backlog.
+        if self.request_max < assumed_max {
+            self.refuse_backlog(&mut refused);
+        }
         refused
     }
 
@@ -564,7 +623,12 @@ impl Session {
         let filling = self.filling.iter_mut().filter(|one| is_late(one.since)).map(|one| &mut one.waiters);
         let late = late.chain(filling).flatten().filter(|waiter| waiter.what != Waiting::Nobody);
         // Keep a placeholder, because outcomes arrive in command order.
-        late.map(|waiter| core::mem::replace(waiter, Waiter { what: Waiting::Nobody, ..*waiter })).collect()
+        let mut overdue = late
+            .map(|waiter| core::mem::replace(waiter, Waiter { what: Waiting::Nobody, ..*waiter }))
+            .collect();
+
+        self.backlog.take_overdue(is_late, &mut overdue);
+        overdue
     }
 
     /// Whether the primary has answered recently and has a quorum.

@@ -8,9 +8,10 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use serde_json::Value;
+use tigerchat_core::edge::AdmissionEvent;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::CloseCode;
-use tigerchat_core::types::{ConnectionId, Instant, ReplicaId, TenantId};
+use tigerchat_core::types::{ConnectionId, Instant, ReplicaId, ShardId, TenantId};
 
 use super::sessions::SessionEvent;
 use super::teams::TeamEvent;
@@ -201,6 +202,13 @@ pub enum ClientEvent {
     Remains(Box<Remains>),
     #[doc(hidden)]
     WrongWipe(Box<WrongWipe>),
+    /// What one turn of an edge did with its clients' commands for a shard.
+    #[doc(hidden)]
+    Admission {
+        edge: usize,
+        shard: ShardId,
+        events: Vec<AdmissionEvent>,
+    },
 }
 
 /// A frame of one of the reference model's clients, or a result of the model.
@@ -246,6 +254,9 @@ impl fmt::Display for ClientEvent {
             Self::Notice(notice) => write!(f, "operation: {notice:?}"),
             Self::Remains(remains) => remains.fmt(f),
             Self::WrongWipe(wrong) => wrong.fmt(f),
+            Self::Admission { edge, shard, events } => {
+                write!(f, "edge {edge}, shard {}: {events:?}", shard.0)
+            }
             Self::Tally(tally) => write!(f, "tally: {tally:?}"),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),

@@ -2,6 +2,7 @@
 
 pub mod delivery;
 pub mod exactly_once;
+pub(super) mod fairness;
 pub(super) mod involved;
 pub mod key_reuse;
 pub mod linearizability;

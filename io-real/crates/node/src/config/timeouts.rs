@@ -86,6 +86,7 @@ pub(crate) static TIMEOUTS: &[Timeout] = timeouts! {
     "link_connect", link.connect, 5_000, 100..=60_000, "Limit for connecting to a peer, TLS handshake included.";
     "link_silent", link.silent, 10_000, 1_000..=600_000, "A peer link is closed and reopened after this much silence. An idle link sends a heartbeat after a quarter of it, and at least every 750 ms.";
     "edge_batch", edge.batch, 0, 0..=1_000, "The longest wait of a small request behind the one in flight, unless the round trip is long. A subscriber's read marker waits up to twice as long for another write.";
+    "edge_queue", edge.queue, 0, 0..=1_000, "The delay that writes in flight may add to a shard's replies. Further writes wait at the edge, where senders take turns. With 0, there is no limit.";
     "edge_resend_min", edge.resend_min, 400, 5..=60_000, "Shortest wait before the edge counts a request as lost.";
     "edge_resend_max", edge.resend_max, 2_000, 5..=60_000, "Longest such wait.";
     "edge_search_min", edge.search_min, 50, 1..=60_000, "First interval between pings while the edge searches for the primary.";
