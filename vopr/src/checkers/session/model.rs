@@ -63,7 +63,7 @@ impl Rooms {
                 (room.first, room.head) = (*first, room.head.max(first - 1));
             }
             TeamEvent::Unobserved { room, epoch, seqs } => {
-                self.get(room, *epoch).unobserved.push(seqs.clone())
+                self.get(room, *epoch).unobserved.push(seqs.clone());
             }
             TeamEvent::Deleted { room, epoch, .. } => self.get(room, *epoch).is_deleted = true,
             _ => {}
