@@ -75,6 +75,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_022_007_120, "a global room that was created immutable waits for its peers after a promotion"),
         (180_022_011_905, "both histories of a recovery create a room at the same op"),
         (180_022_019_320, "a fault is aimed while the directory and the first shard have no files"),
+        (180_022_019_660, "a state transfer finds a block that was written without its padding"),
         (180_022_020_140, "the only old file is that of a deposed primary"),
         (180_022_020_260, "a webhook leaves out a blocker during a split"),
         (180_022_023_165, "an entry of a restored file is corrupted while its replica opens"),

@@ -102,7 +102,7 @@ enum Stage {
 struct Loaded {
     reference: BlockRef,
     payload: Vec<u8>,
-    /// It came from a peer and must be written to our disk.
+    /// It came from a peer or has stale padding, and must be written to our disk.
     repairs: bool,
 }
 
@@ -301,7 +301,9 @@ impl<M: Machine> Replica<M> {
         let Some(at) = self.blocks.fetches.iter().position(asked) else { return };
         let reference = self.blocks.fetches[at].reference;
         if let Some(payload) = self.open_block(&reference, read.as_ref()) {
-            return self.blocks.put(reference, payload, false);
+            let repairs = self.scrubs_padding_of(&reference)
+                && read.is_some_and(|image| self.has_stale_padding(&reference, &payload, &image));
+            return self.blocks.put(reference, payload, repairs);
         }
         if self.is_alone() && self.blocks.fetches[at].stage == (Stage::Reading { again: false }) {
             self.blocks.fetches[at].stage = Stage::Reading { again: true };
@@ -417,7 +419,7 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// A failed repair needs no handling: the next read repairs the block again.
+    /// A failed repair needs no handling: the next read or scrub repairs the block again.
     pub(in crate::vsr) fn on_block_repaired(&mut self) {
         self.blocks.repairs -= 1;
     }

@@ -18,7 +18,7 @@
 //!
 //! A block that is already on our disk with the right digest is reused. Most are, because LSM runs are
 //! immutable. So a transfer resumes after a crash, and repairing a checkpoint fetches only its corrupt
-//! blocks.
+//! blocks. A reused block with [stale padding](super::padding) is written again.
 //!
 //! A replica that still has its state returns to log repair if no peer offers a checkpoint. The peer that
 //! had one may be gone, and the others may need this replica to make another.
@@ -276,6 +276,10 @@ impl<M: Machine> Replica<M> {
             mirror.on_block(from, grid.block_bytes(), self.now.mono);
             self.timers.set(Timer::Repair, self.now.mono.after(mirror.timeout()));
         }
+        self.write_part(reference, payload, effects);
+    }
+
+    fn write_part(&mut self, reference: BlockRef, payload: &[u8], effects: &mut Effects) {
         if !self.write_block(&reference, payload, |address| Waits::BlockTransferred { address }, effects) {
             // Retry when a buffer is free.
             return self.on_part_written(reference.address, false);
@@ -457,17 +461,21 @@ impl<M: Machine> Replica<M> {
         };
         let Some(at) = sync.parts.iter().position(reading) else { return };
         let reference = sync.parts[at].reference;
+        self.blocks.verified.lost(reference.address);
+
         let stage = match self.open_block(&reference, read.as_ref()) {
             Some(payload) => {
                 self.mark(Mark::TransferKept);
+                if read.is_some_and(|image| self.has_stale_padding(&reference, &payload, &image)) {
+                    self.write_part(reference, &payload, effects);
+                } else {
+                    self.blocks.verified.seen(&reference);
+                }
                 PartStage::Loaded(payload)
             }
             None => PartStage::Missing { asked: false },
         };
-        match stage {
-            PartStage::Loaded(_) => self.blocks.verified.seen(&reference),
-            _ => self.blocks.verified.lost(reference.address),
-        }
+
         if let Some(sync) = &mut self.sync {
             sync.parts[at].stage = stage;
         }

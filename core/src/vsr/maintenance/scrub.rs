@@ -166,6 +166,11 @@ impl<M: Machine> Replica<M> {
         }
     }
 
+    /// Whether the read of this block also checks its padding. A shard's only copy is not rewritten in place.
+    pub(in crate::vsr) fn scrubs_padding_of(&self, reference: &BlockRef) -> bool {
+        self.scrub.reading == Some(*reference) && !self.is_alone()
+    }
+
     fn next_to_scrub(&mut self) -> Option<BlockRef> {
         let forest = self.machine.forest();
         let free = forest.free_set();

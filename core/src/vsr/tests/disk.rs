@@ -1,7 +1,8 @@
 //! A test replica with an in-memory disk that completes operations only when the test says so.
 
 use super::*;
-use crate::store::layout::SUPERBLOCK_ZONE;
+use crate::store::layout::{PAYLOAD, SUPERBLOCK_ZONE};
+use crate::store::sector::{self, Stamp, Zone};
 use crate::store::superblock::OpenError;
 use crate::wire::chat::{Command as ChatCommand, Key, Publish};
 
@@ -139,6 +140,23 @@ impl Stored {
 
     pub(super) fn corrupt_block(&mut self, address: u64) {
         self.corrupt(self.one.config.layout.grid().offset_of(address));
+    }
+
+    /// Puts a valid sector of an older block after the root block's payload, as a partial write leaves it.
+    /// Returns the sector's offset.
+    pub(super) fn leave_text_in_padding(&mut self, root: BlockRef) -> u64 {
+        let offset = self.one.config.layout.grid().offset_of(root.address) + SECTOR as u64;
+        assert!(!self.has_data_at(offset), "the payload ends in the first sector");
+
+        let stamp = Stamp { op: 0, view: root.address, witness: 7, index: 1 };
+        let mut image = [0; SECTOR];
+        sector::seal(self.one.config.place(Zone::Grid), offset, stamp, b"erased text", &mut image);
+        self.part(offset, SECTOR).copy_from_slice(&image);
+        offset
+    }
+
+    pub(super) fn has_data_at(&mut self, offset: u64) -> bool {
+        !sector::is_zero(self.part(offset, PAYLOAD))
     }
 
     /// The blocks of its checkpoint, in address order.

@@ -48,6 +48,18 @@ fn h30_scrubbing_counts_its_reads() {
 }
 
 #[test]
+fn scrubbing_overwrites_old_text_after_the_payload_of_a_block() {
+    let mut stored = before_blocks();
+    let root = stored.one.superblock.durable().checkpoint.root;
+    let padding = stored.leave_text_in_padding(root);
+
+    scrub_until(&mut stored, |counts| counts.cycles > 0);
+
+    assert!(!stored.has_data_at(padding));
+    assert_eq!(stored.one.measures().blocks_repaired, 1);
+}
+
+#[test]
 fn h30_scrubbing_retries_a_block_without_a_buffer_and_skips_an_unrepairable_one() {
     let mut stored = before_blocks();
     stored.corrupt_block(1);

@@ -182,6 +182,26 @@ fn h35_a_failed_block_write_is_repeated_before_the_checkpoint_is_installed() {
 }
 
 #[test]
+fn a_transfer_overwrites_old_text_after_the_payload_of_a_block_that_it_keeps() {
+    for first_write_fails in [false, true] {
+        let mut peer = Stored::at(33);
+        let mut stored = Stored::at(0);
+        stored.file.clone_from(&peer.file);
+        let padding = stored.leave_text_in_padding(peer.one.superblock.durable().checkpoint.root);
+
+        take_offer(&mut stored, &mut peer);
+        assert!(stored.run_until(|next| matches!(next, Waits::BlockTransferred { .. })));
+        if first_write_fails {
+            stored.refuse(DiskError::Full);
+        }
+        take_until(&mut stored, &mut peer, |_| false);
+
+        assert_eq!(stored.one.journal.base, 32);
+        assert!(!stored.has_data_at(padding));
+    }
+}
+
+#[test]
 fn local_blocks_are_verified_in_batches_and_remembered() {
     let (mut stored, mut peer) = (Stored::at(0), Stored::at(65));
     stored.file.clone_from(&peer.file);
