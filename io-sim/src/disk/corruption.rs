@@ -52,6 +52,11 @@ impl Disk {
         true
     }
 
+    /// Gives a corrupted sector the limits of a lost write, so that its witnesses stay intact.
+    pub(crate) fn count_as_lost(&mut self, sector: usize) {
+        self.lost.insert(sector);
+    }
+
     pub fn make_unreadable(&mut self, sector: usize) -> bool {
         self.unreadable.insert(sector);
         self.note_damage(sector, self.held(sector))

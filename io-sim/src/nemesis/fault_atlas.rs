@@ -9,6 +9,7 @@
 //! | superblock | all | one copy of each pair, while the other durably holds the last write |
 //! | log | victims | unlimited, except for lost writes |
 //! | log, lost write | victims | only in an otherwise intact log, of an entry that two whole ones witness |
+//! | log, zeros over an entry | victims | as for a lost write |
 //! | grid | victims | unlimited |
 //!
 //! A lost write without a witness is indistinguishable from one that was never made. A misdirected write is a
@@ -146,7 +147,7 @@ fn harm_in(disk: &mut Disk, place: Place<'_>, layout: &Layout, harm: Harm, rando
         }
         Harm::LostCopy => spare_copy(disk, random).is_some_and(|copy| disk.lose_write(copy)),
         Harm::LostBlock => some_block(disk, layout, random).is_some_and(|block| disk.lose_write(block)),
-        Harm::Misdirected => misdirect_write(disk, place, layout, random),
+        Harm::Misdirected => misdirect_write(disk, place, layout, random) == Misdirection::Done,
         Harm::Unreadable => {
             let Some(sector) = pick(&disk.written(log.start..grid_of(layout).end), random) else {
                 return false;
@@ -252,8 +253,23 @@ fn witnessed(disk: &Disk, place: Place<'_>, layout: &Layout, random: &mut Random
     Some(Witnessed { sectors: slot_of(layout, lost.number), older })
 }
 
+/// The result of an attempt to misdirect a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Misdirection {
+    Done,
+    Impossible,
+    /// It was left out, because it would have blanked a log slot that has no witnesses.
+    Unwitnessed,
+}
+
+/// Whether the entry in this slot may be lost.
+fn has_witnesses(disk: &Disk, place: Place<'_>, layout: &Layout, sectors: &Range<usize>) -> bool {
+    let slots = entries(disk, place, layout).unwrap_or_default();
+    all_witnessed(&slots, layout).iter().any(|slot| slot_of(layout, slot.number) == *sectors)
+}
+
 /// Misdirects a write from a random zone into the log or the grid.
-fn misdirect_write(disk: &mut Disk, place: Place<'_>, layout: &Layout, random: &mut Random) -> bool {
+fn misdirect_write(disk: &mut Disk, place: Place<'_>, layout: &Layout, random: &mut Random) -> Misdirection {
     let slots = || (0..layout.wal_slots).collect::<Vec<u32>>();
     let (from, over) = match random.below(3) {
         0 => (spare_copy(disk, random), slots()),
@@ -261,21 +277,30 @@ fn misdirect_write(disk: &mut Disk, place: Place<'_>, layout: &Layout, random: &
         _ => witnessed(disk, place, layout, random)
             .map_or((None, Vec::new()), |entry| (Some(entry.sectors), entry.older)),
     };
-    let Some(from) = from else { return false };
+    let Some(from) = from else { return Misdirection::Impossible };
     let to = if over.is_empty() || disk.has_lost_write(log_of(layout)) || random.chance(500_000) {
         some_block(disk, layout, random)
     } else {
         Some(slot_of(layout, *random.pick(&over)))
     };
 
-    // Zeros in the log look like a write that was never made, so they would be a lost write without a witness.
+    let Some(to) = to.filter(|to| to.start != from.start) else { return Misdirection::Impossible };
+
+    // A discarded block holds zeros, which make a slot look as if its write was lost.
     let is_blank = |at: usize| grid_of(layout).contains(&at) && disk.durable(at) == Some([0; SECTOR]);
-    if to.as_ref().is_some_and(|to| log_of(layout).contains(&to.start)) && from.clone().any(is_blank) {
-        return false;
+    let blanks_slot = log_of(layout).contains(&to.start) && from.clone().any(is_blank);
+    if blanks_slot && !has_witnesses(disk, place, layout, &to) {
+        return Misdirection::Unwitnessed;
     }
 
     // An entry may be longer than a block, and then overwrites the next one too.
-    to.is_some_and(|to| from.start != to.start && disk.misdirect(from, to.start))
+    if !disk.misdirect(from, to.start) {
+        return Misdirection::Impossible;
+    }
+    if blanks_slot {
+        disk.count_as_lost(to.start);
+    }
+    Misdirection::Done
 }
 
 impl World<'_> {
@@ -325,8 +350,13 @@ impl World<'_> {
         let (layout, shard) = (self.layout(), self.shard_at(place));
         let sealing = self.processes[place].sealing.clone();
         let sealing = sealing.as_deref().map(|sealing| sealing as &dyn Sealing);
-        if let Some(disk) = &mut self.processes[place].disk {
-            harm_in(disk, log_place(self.config.cluster, shard, sealing), &layout, kind, &mut self.random);
+        let log = log_place(self.config.cluster, shard, sealing);
+        let Some(disk) = &mut self.processes[place].disk else { return };
+
+        if kind != Harm::Misdirected {
+            harm_in(disk, log, &layout, kind, &mut self.random);
+        } else if misdirect_write(disk, log, &layout, &mut self.random) == Misdirection::Unwitnessed {
+            self.tally(Tally::Excused("zeros-without-witness"));
         }
     }
 
