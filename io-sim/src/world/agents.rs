@@ -69,7 +69,7 @@ impl World<'_> {
         let mut frames = agent.compare_clocks(&mut clock.node);
         for frame in received {
             if NodeClock::takes(self.config.cluster, &frame) {
-                frames.extend(clock.node.on_frame(&frame));
+                frames.extend(clock.on_frame(now.mono, &frame));
             } else if let Some(from) = frame.header.from() {
                 agent.on_frame(now, from, &frame);
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tigerchat_core::clock::{NodeClock, STEP_MAX, Standing};
 use tigerchat_core::directory::health::Fact;
 use tigerchat_core::types::{Instant, Now, UnixNanos};
+use tigerchat_core::wire::frame::Frame;
 
 use crate::faults::mix::Operation;
 use crate::observe::record::{Fault, Record};
@@ -20,6 +21,12 @@ use crate::world::network::Place;
 pub(crate) const STEPS: [i64; 5] = [15, 90, 7_200, 2 * 86_400, 365 * 86_400];
 /// The time that an operator waits for each command's effect.
 const COMMAND: Duration = Duration::from_secs(2);
+/// The flags of an answer from a node that has the cluster's time.
+const AGREED_ANSWER: u16 = 3;
+/// The longest round trip of an answer that a node must use.
+const TRIP_MAX: Duration = Duration::from_secs(1);
+/// How long after its question such an answer stays valid.
+const ANSWER_LIFETIME: Duration = Duration::from_secs(3);
 
 /// A machine's system clocks, and the time that its process makes of them.
 #[derive(Debug)]
@@ -32,6 +39,8 @@ pub(crate) struct MachineClock {
     boots_with_step: bool,
     /// What the last process has left for the next.
     anchor: Option<i64>,
+    /// Until this monotonic time, the process has a valid answer with the cluster's time.
+    informed_until: Instant,
 }
 
 impl MachineClock {
@@ -43,6 +52,7 @@ impl MachineClock {
             step_s: 0,
             boots_with_step,
             anchor: None,
+            informed_until: Instant(0),
         }
     }
 
@@ -64,6 +74,7 @@ impl MachineClock {
         if self.anchor.is_none() && !self.boots_with_step {
             self.step_s = 0;
         }
+        self.informed_until = Instant(0);
         self.node = NodeClock::new(self.system(now));
         self.anchor.into_iter().for_each(|anchor| self.node.resume(anchor));
     }
@@ -77,9 +88,20 @@ impl MachineClock {
         self.boots_with_step && self.node.state().standing != Standing::Agreed
     }
 
-    /// Whether it has booted with a clock that was ahead, and its comparison has ended without an agreed time.
+    /// Passes a frame to the node's clock, and notes whether it has brought the cluster's time.
+    pub(super) fn on_frame(&mut self, mono: Instant, frame: &Frame) -> Option<Frame> {
+        let asked = Instant(frame.header.a.get());
+        if frame.header.flags.get() == AGREED_ANSWER && asked <= mono && mono.since(asked) <= TRIP_MAX {
+            self.informed_until = self.informed_until.max(asked.after(ANSWER_LIFETIME));
+        }
+        self.node.on_frame(frame)
+    }
+
+    /// Whether it has booted with a clock that was ahead, and its comparison has ended without an answer that has the
+    /// cluster's time.
     fn is_ahead_without_reference(&mut self, now: Instant) -> bool {
-        if !self.is_unverified() || self.node.state().standing == Standing::Checking {
+        let is_informed = self.skew.read(now).mono < self.informed_until;
+        if is_informed || !self.is_unverified() || self.node.state().standing == Standing::Checking {
             return false;
         }
 
