@@ -15,6 +15,7 @@ use tigerchat_core::wire::frame::FrameHeader;
 use tigerchat_core::wire::page::{PageQuery, Span};
 use tigerchat_core::wire::rooms::{Asker, MemberItem, Role, RoomInfo, RoomQuery};
 
+use crate::observe::tally::Tally;
 use crate::world::World;
 use crate::world::network::Place;
 
@@ -59,6 +60,8 @@ struct Listener {
     is_absent: bool,
     is_quiet: bool,
     blocks: BTreeSet<String>,
+    /// The shard has refused to list the blocks, as it does while a split has frozen some of the tenant's rooms.
+    has_unknown_blocks: bool,
     mentions: Vec<u64>,
 }
 
@@ -151,7 +154,11 @@ impl World<'_> {
         let (mut offline, id) =
             (std::mem::take(&mut self.webhooks().offline), (header.shard.get(), header.question_id()));
         for ((_, tenant, room), read) in offline.reads.iter_mut().filter(|(_, read)| read.id == id) {
-            read.states.push(self.audience_at(place, header.commit.get(), *tenant, room));
+            let mut audience = self.audience_at(place, header.commit.get(), *tenant, room);
+            if audience.take_if(|it| it.1.iter().any(|listener| listener.has_unknown_blocks)).is_some() {
+                self.tally(Tally::Excused("blocks-unlisted-in-split"));
+            }
+            read.states.push(audience);
         }
         self.webhooks().offline = offline;
     }
@@ -201,9 +208,8 @@ impl World<'_> {
             (Reader::new(&items), self.replica(place)?.machine().present(tenant, room));
         let listener = |MemberItem { user, role, read, .. }: MemberItem<'_>| {
             let (_, info) = self.ask_as(place, user, &|out| RoomQuery::Info { tenant, room }.encode(out))?;
-            let answer = self.ask_as(place, user, &|out| encode_blocks_query(tenant, user, out));
-            // While a split has frozen some of the tenant's rooms, blocks apply but cannot be listed.
-            let (_, blocks) = answer.filter(|(head, _)| head.error != Some(ErrorCode::Behind))?;
+            let (listing, blocks) =
+                self.ask_as(place, user, &|out| encode_blocks_query(tenant, user, out))?;
             let ((is_quiet, mentions), mut blocks) =
                 (decode_personal(&info).unwrap_or_default(), Reader::new(&blocks));
             Some(Listener {
@@ -212,6 +218,7 @@ impl World<'_> {
                 is_absent: role.is_member() && !present.contains(&user),
                 is_quiet: is_quiet || role == Role::Banned,
                 blocks: std::iter::from_fn(|| blocks.short_str().ok().map(str::to_owned)).collect(),
+                has_unknown_blocks: listing.error == Some(ErrorCode::Behind),
                 mentions: if role.is_member() { mentions } else { Vec::new() },
             })
         };
