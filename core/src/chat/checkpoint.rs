@@ -40,6 +40,7 @@ pub(super) fn reindex(chat: &mut Chat) -> Result<(), Malformed> {
     chat.forest.hurry_until(counters.hurry.get());
     chat.date_keys();
     chat.release = counters.release();
+    chat.forest.allows_sector_maps = Rules::of(chat.release).sector_maps;
     chat.dedup.restore_horizon(counters.horizon.get());
     chat.retention.clock = counters.clock.get();
     chat.retention.hand = counters.hand.get();

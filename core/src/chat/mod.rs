@@ -143,6 +143,7 @@ impl Machine for Chat {
             }
             self.had_copies_at_upgrade = self.forest.slots(tables::GlobalRow::TABLE) > 0;
             self.release = release;
+            self.forest.allows_sector_maps = rules.sector_maps;
             Counters::at_mut(&mut self.forest, 0).set_release(release);
         }
 

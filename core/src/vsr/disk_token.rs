@@ -24,6 +24,8 @@ pub(super) enum Waits {
     BlockRecovered { address: u32 },
     /// A block was read for local use.
     BlockRead { address: u32 },
+    /// Some sectors of a block were read for a query.
+    SectorsRead { id: u32 },
     /// A block was read for a peer.
     BlockServed { address: u32 },
     /// A corrupt block was rewritten.
@@ -75,6 +77,7 @@ impl Waits {
             Self::BlockWiped { address } => (20, address),
             Self::WipedFlushed => (21, 0),
             Self::ChunkDiscarded { chunk } => (22, chunk),
+            Self::SectorsRead { id } => (23, id),
         };
         Token(kind << 32 | u64::from(number))
     }
@@ -106,6 +109,7 @@ impl Waits {
             20 => Self::BlockWiped { address: number },
             21 => Self::WipedFlushed,
             22 => Self::ChunkDiscarded { chunk: number },
+            23 => Self::SectorsRead { id: number },
             _ => panic!("unknown disk token: {token:?}"),
         }
     }

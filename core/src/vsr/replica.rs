@@ -532,6 +532,7 @@ impl<M: Machine> Replica<M> {
                 }
             }
             Waits::BlockWritten { address } => self.on_block_written(address, result.is_ok()),
+            Waits::SectorsRead { id } => self.on_sectors_read(id, result.ok().flatten().as_ref()),
             Waits::BlockRead { address } => self.on_block_read(address, result.ok().flatten(), effects),
             Waits::BlockServed { address } => self.on_block_served(address, result.ok().flatten(), effects),
             Waits::BlockRepaired { .. } => self.on_block_repaired(),

@@ -103,6 +103,8 @@ pub(crate) struct Rules {
     pub(crate) placement_uses_reserve: bool,
     /// A reply that was refused for its parent's kind is also refused from an edge that has not read the parent.
     pub(crate) remembers_refused_replies: bool,
+    /// The indexes of new runs say which sectors of a block hold a key.
+    pub(crate) sector_maps: bool,
     /// An erased entry of any kind is marked in its summary. Before, only a message is.
     pub(crate) marks_erased_entries: bool,
 }
@@ -159,6 +161,7 @@ impl Rules {
             repairs: release >= 4,
             placement_uses_reserve: release >= 4,
             remembers_refused_replies: release >= 4,
+            sector_maps: release >= 4,
             marks_erased_entries: release >= 4,
         }
     }

@@ -115,13 +115,13 @@ fn h40_the_forest_serves_a_block_until_it_is_written() {
 
 /// The figures in the storage docs (`docs/internals/storage/`).
 #[test]
-fn an_index_takes_72_bytes_of_memory_for_a_block_and_12_for_a_room() {
+fn an_index_takes_88_bytes_of_memory_for_a_block_and_12_for_a_room() {
     let fixture = two_runs();
     for run in fixture.forest.tree().runs() {
         let (blocks, rooms) = (run.entries.len(), ROOMS as usize);
         assert_eq!(
             (run.memory(), run.index_bytes()),
-            (72 * blocks + 12 * rooms + 48, 68 * blocks + 12 * rooms)
+            (88 * blocks + 12 * rooms + 48, 68 * blocks + 12 * rooms)
         );
     }
     assert_eq!(fixture.forest.index_memory(), fixture.forest.tree().runs().map(Run::memory).sum::<usize>());

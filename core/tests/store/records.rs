@@ -98,7 +98,7 @@ fn an_index_is_sorted_and_marks_the_start_of_each_room() {
     assert_eq!(between(at(1, 6), at(2, 10)), [1, 2]);
     assert_eq!(between(at(2, 10), at(2, 11)), [2]);
     assert_eq!(between(at(1, 1), at(1, 4)), [] as [u64; 0]);
-    assert_eq!(run.memory(), 2 * 72 + 3 * 12, "as docs/internals/storage/lsm.md counts it");
+    assert_eq!(run.memory(), 2 * 88 + 3 * 12, "as docs/internals/storage/lsm.md counts it");
     // If a run starts in the middle of a room, the index gives that room's first message.
     assert_eq!(read(&[(at(1, 5), 2, &[])], 1).unwrap().first_of(1), Some(5));
 

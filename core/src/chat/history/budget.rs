@@ -1,12 +1,14 @@
 //! Limits on the blocks that one answer reads.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use crate::chat::Chat;
 use crate::chat::ids::{Position, RoomId};
 use crate::machine::Unanswered;
 use crate::store::grid::block::BlockRef;
 use crate::store::history::Key;
+use crate::store::history::extent::Extent;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 
@@ -33,13 +35,31 @@ impl<'a> ReadBudget<'a> {
     pub(crate) fn new(blocks: &'a mut dyn Blocks, left: u32) -> Self {
         Self { blocks, left, expected: 0, is_exhausted: false }
     }
+
+    /// Counts a read. `None` if it is beyond the budget.
+    fn spend(&mut self) -> Option<()> {
+        self.is_exhausted = self.left == 0;
+        self.left = self.left.checked_sub(1)?;
+        Some(())
+    }
+
+    /// Counts an announced block. Returns whether the budget will allow its read.
+    fn count_expected(&mut self) -> bool {
+        let is_allowed = !self.is_exhausted && self.expected <= self.left;
+        self.expected += u32::from(is_allowed);
+        is_allowed
+    }
 }
 
 impl Blocks for ReadBudget<'_> {
     fn get(&mut self, reference: &BlockRef) -> Option<&[u8]> {
-        self.is_exhausted = self.left == 0;
-        self.left = self.left.checked_sub(1)?;
+        self.spend()?;
         self.blocks.get(reference)
+    }
+
+    fn get_part(&mut self, reference: &BlockRef, bytes: Range<usize>) -> Option<&[u8]> {
+        self.spend()?;
+        self.blocks.get_part(reference, bytes)
     }
 
     fn offset_before(&self, reference: &BlockRef, key: Key) -> usize {
@@ -47,9 +67,14 @@ impl Blocks for ReadBudget<'_> {
     }
 
     fn expect(&mut self, reference: &BlockRef) {
-        if !self.is_exhausted && self.expected <= self.left {
-            self.expected += 1;
+        if self.count_expected() {
             self.blocks.expect(reference);
+        }
+    }
+
+    fn expect_part(&mut self, reference: &BlockRef, bytes: Range<usize>) {
+        if self.count_expected() {
+            self.blocks.expect_part(reference, bytes);
         }
     }
 }
@@ -80,10 +105,9 @@ impl<'a> BlockBudget<'a> {
         let result = read(&mut source);
         Ok(source.check().map(|()| result)?)
     }
-}
 
-impl Blocks for BlockBudget<'_> {
-    fn get(&mut self, reference: &BlockRef) -> Option<&[u8]> {
+    /// Counts a read. `None` if it is beyond the budget.
+    fn spend(&mut self, reference: &BlockRef) -> Option<()> {
         let is_known = self.seen.contains(reference);
         self.is_exhausted = !is_known && self.seen.len() >= self.most;
         if self.is_exhausted {
@@ -93,8 +117,30 @@ impl Blocks for BlockBudget<'_> {
         if !is_known {
             self.seen.push(*reference);
         }
+        Some(())
+    }
 
+    /// Counts an announced block. Returns whether the budget will allow its read.
+    fn count_expected(&mut self, reference: &BlockRef) -> bool {
+        if self.seen.contains(reference) {
+            return true;
+        }
+
+        let is_allowed = !self.is_exhausted && self.seen.len() + self.expected < self.most;
+        self.expected += usize::from(is_allowed);
+        is_allowed
+    }
+}
+
+impl Blocks for BlockBudget<'_> {
+    fn get(&mut self, reference: &BlockRef) -> Option<&[u8]> {
+        self.spend(reference)?;
         self.blocks.get(reference)
+    }
+
+    fn get_part(&mut self, reference: &BlockRef, bytes: Range<usize>) -> Option<&[u8]> {
+        self.spend(reference)?;
+        self.blocks.get_part(reference, bytes)
     }
 
     fn offset_before(&self, reference: &BlockRef, key: Key) -> usize {
@@ -102,17 +148,25 @@ impl Blocks for BlockBudget<'_> {
     }
 
     fn expect(&mut self, reference: &BlockRef) {
-        let is_known = self.seen.contains(reference);
-        if is_known || !self.is_exhausted && self.seen.len() + self.expected < self.most {
-            self.expected += usize::from(!is_known);
+        if self.count_expected(reference) {
             self.blocks.expect(reference);
+        }
+    }
+
+    fn expect_part(&mut self, reference: &BlockRef, bytes: Range<usize>) {
+        if self.count_expected(reference) {
+            self.blocks.expect_part(reference, bytes);
         }
     }
 }
 
-/// The distinct blocks that reads would need.
+/// The parts of blocks that reads would need.
 #[derive(Default)]
-pub(crate) struct Needed(pub(crate) Vec<BlockRef>);
+pub(crate) struct Needed {
+    extents: Vec<Extent>,
+    /// The number of distinct blocks.
+    pub(crate) blocks: usize,
+}
 
 impl Blocks for Needed {
     fn get(&mut self, _: &BlockRef) -> Option<&[u8]> {
@@ -120,19 +174,26 @@ impl Blocks for Needed {
     }
 
     fn expect(&mut self, reference: &BlockRef) {
-        if !self.0.contains(reference) {
-            self.0.push(*reference);
-        }
+        self.push(Extent { reference: *reference, bytes: None });
+    }
+
+    fn expect_part(&mut self, reference: &BlockRef, bytes: Range<usize>) {
+        self.push(Extent { reference: *reference, bytes: Some(bytes) });
     }
 }
 
 impl Needed {
+    fn push(&mut self, extent: Extent) {
+        self.blocks += usize::from(self.extents.iter().all(|other| other.reference != extent.reference));
+        self.extents.push(extent);
+    }
+
     pub(crate) fn add(&mut self, chat: &Chat, id: RoomId, Position(position): Position) {
         super::ascending(chat, id, position, position, 1).expect(&chat.forest.view(), self);
     }
 
     /// Lets the source fetch the blocks together.
     pub(crate) fn announce(&self, blocks: &mut dyn Blocks) {
-        self.0.iter().for_each(|reference| blocks.expect(reference));
+        self.extents.iter().for_each(|extent| extent.announce(blocks));
     }
 }

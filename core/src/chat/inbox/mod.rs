@@ -106,7 +106,7 @@ pub(super) fn answer(
     let mut needed = Needed::default();
     let mut shown = Vec::with_capacity(wanted);
     for &(time, at) in &rooms[..wanted] {
-        if needed.0.len() + BLOCKS_PER_ROOM > BLOCKS_MAX as usize {
+        if needed.blocks + BLOCKS_PER_ROOM > BLOCKS_MAX as usize {
             break;
         }
 

@@ -67,7 +67,7 @@ impl Chat {
             source.check()?;
 
             annotated.iter().filter_map(|it| it.edit).for_each(|edit| needed.add(self, id, edit));
-            if needed.0.len() <= FOR_EDITS {
+            if needed.blocks <= FOR_EDITS {
                 for message in annotated {
                     message.encode(self, id, blocks, &mut page).inspect_err(|_| needed.announce(blocks))?;
                 }

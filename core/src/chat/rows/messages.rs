@@ -95,7 +95,9 @@ impl Chat {
     ) -> Vec<(Position, Summary)> {
         let prefix = concat(&[&[Tag::Message as u8], &id.to_be_bytes()]);
         let mut found = Vec::new();
-        source.scan(&self.forest, &prefix, &first.0.to_be_bytes(), &mut |key, value| {
+        let from = first.0.to_be_bytes();
+        let end = (last.0 + 1).to_be_bytes();
+        source.scan_range(&self.forest, &prefix, &from[..]..&end[..], &mut |key, value| {
             let position = Position(number_of(key));
             found.push((position, Summary::unpack(value)));
             position < last

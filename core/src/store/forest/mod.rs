@@ -41,6 +41,7 @@ use self::work::{SWEPT, Work};
 use super::grid::GridShape;
 use super::grid::block::BlockRef;
 use super::grid::free_set::FreeSet;
+use super::grid::sector_map::SectorMap;
 use super::grid::writer::Writer;
 use super::history::job::Job;
 use super::history::memtable::Memtable;
@@ -138,6 +139,8 @@ pub struct Forest {
     writer: Writer,
     tree: Tree,
     pub(crate) rows: Rows,
+    /// Whether the shard's release has sector maps. The caller also sets this after opening a forest.
+    pub(crate) allows_sector_maps: bool,
     /// Messages of the current interval. `frozen` has those of the previous one.
     active: Memtable,
     frozen: Memtable,
@@ -214,6 +217,7 @@ impl Forest {
             writer: Writer::new(shape.grid, free, shape.under_way as usize),
             tree: Tree::default(),
             rows: Rows::default(),
+            allows_sector_maps: false,
             active: memtable(),
             frozen: memtable(),
             log: PageLog::new(&shape.grid, &pages),
@@ -442,6 +446,9 @@ impl Forest {
         self.admits = self.admitted(free, kept, wanted);
         self.allow_growth(free.saturating_sub(wanted));
         let is_scarce = free < wanted + self.shape.grid.blocks_max / SCARCE_SHARE;
+        // The reserve has no space for new maps. Those of all blocks take far less than the share beyond it.
+        self.writer.maps_sectors =
+            self.allows_sector_maps && !is_scarce && SectorMap::suits(&self.shape.grid);
         let swept = SWEPT * (1 + self.frozen.bytes() / self.shape.grid.body_max());
         let expedited = self.tree.plan(self.number, self.shape.fan_out as usize, is_scarce, swept);
         self.allow_rows();

@@ -229,6 +229,22 @@ pub fn open(
     opened
 }
 
+/// The payload of one sector of a block, if the sector is intact and has the digest prefix of `reference`.
+pub(crate) fn open_sector(
+    place: Place<'_>,
+    shape: &GridShape,
+    reference: &BlockRef,
+    index: usize,
+    image: &[u8],
+) -> Option<Vec<u8>> {
+    let offset = shape.offset_of(reference.address) + (index * SECTOR) as u64;
+    let mut payload = Vec::new();
+    let Found::Valid(stamp) = sector::open(place, offset, image, &mut payload) else { return None };
+
+    let is_in_place = stamp.view == reference.address && stamp.index as usize == index;
+    (is_in_place && stamp.witness == digest_prefix(reference)).then_some(payload)
+}
+
 /// Assembles the payload from the sectors of one write. Returns the first sector's stamp.
 fn gather(
     place: Place<'_>,
@@ -341,6 +357,17 @@ mod tests {
         assert_eq!(open(wal, &SHAPE, &five, &image, &mut out), Err(Fault::Damaged));
         assert_eq!(open(PLACE, &SHAPE, &five, &[], &mut out), Err(Fault::Damaged));
         assert_eq!(open(PLACE, &SHAPE, &five, &[0; SECTOR], &mut out), Err(Fault::Damaged), "blank");
+    }
+
+    #[test]
+    fn h29_a_single_sector_opens_only_as_its_own_part_of_its_own_block() {
+        let block = made(5, &[3; 9000]);
+        let image = sealed(&block);
+        let open =
+            |reference, index| open_sector(PLACE, &SHAPE, &reference, index, &image[SECTOR..2 * SECTOR]);
+        assert_eq!(open(block.0, 1), Some(vec![3; crate::store::layout::PAYLOAD]));
+        assert_eq!(open(block.0, 2), None, "a misdirected read");
+        assert_eq!(open(made(5, &[4; 9000]).0, 1), None, "a lost write");
     }
 
     #[test]

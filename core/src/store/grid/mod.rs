@@ -8,6 +8,7 @@
 pub mod block;
 pub mod cache;
 pub mod free_set;
+pub(crate) mod sector_map;
 pub mod writer;
 
 use super::layout::{PAYLOAD, SECTOR};

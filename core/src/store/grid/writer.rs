@@ -15,6 +15,8 @@ use super::{GridFull, GridShape};
 pub struct Writer {
     pub shape: GridShape,
     pub free: FreeSet,
+    /// Whether the current checkpoint gives new blocks of records and rows a sector map.
+    pub(crate) maps_sectors: bool,
     /// The number of the current checkpoint. `made` counts the blocks created for it.
     checkpoint: u64,
     made: u64,
@@ -46,7 +48,17 @@ impl Writer {
     #[must_use]
     pub fn new(shape: GridShape, free: FreeSet, limit: usize) -> Self {
         let (in_flight, spare) = (Vec::with_capacity(limit), Vec::with_capacity(limit));
-        Self { shape, free, checkpoint: 0, made: 0, in_flight, limit, spare, counts: Counts::default() }
+        Self {
+            shape,
+            free,
+            maps_sectors: false,
+            checkpoint: 0,
+            made: 0,
+            in_flight,
+            limit,
+            spare,
+            counts: Counts::default(),
+        }
     }
 
     /// Begins a checkpoint's work, freeing the blocks that the previous one released.

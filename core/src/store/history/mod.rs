@@ -14,6 +14,7 @@
 //! ```
 
 mod arena;
+pub(crate) mod extent;
 pub mod job;
 pub(crate) mod landmarks;
 pub mod memtable;

@@ -8,13 +8,15 @@
 //! block more than they fill.
 
 use core::cmp::Reverse;
+use core::ops::Range;
 
 use smallvec::SmallVec;
 
 use super::Key;
+use super::extent::Extent;
 use super::memtable::Memtable;
 use super::record::{Record, State};
-use super::run::{Entry, Records};
+use super::run::Records;
 use super::tree::{Segment, Tree};
 use crate::store::grid::GridShape;
 use crate::store::grid::block::{self, Block, BlockRef, Kind};
@@ -36,6 +38,16 @@ pub trait Blocks {
     /// A hint from a read that is missing a block: it will need this one too, unless it ends early.
     /// This lets the source fetch them together.
     fn expect(&mut self, _: &BlockRef) {}
+
+    /// A range of the payload, if that range is available. A source may have it without the rest of the block.
+    fn get_part(&mut self, reference: &BlockRef, bytes: Range<usize>) -> Option<&[u8]> {
+        Some(self.get(reference)?.get(bytes).unwrap_or_default())
+    }
+
+    /// Like [`Self::expect`], for a range of the payload.
+    fn expect_part(&mut self, reference: &BlockRef, _: Range<usize>) {
+        self.expect(reference);
+    }
 }
 
 impl Blocks for Cache {
@@ -90,6 +102,22 @@ fn records<'a>(shape: &GridShape, reference: &BlockRef, payload: &'a [u8]) -> Re
         Block { kind: Kind::Records, body, .. } => Ok(Records::new(body)),
         _ => Err(Malformed),
     }
+}
+
+/// The records of an extent, beginning at or before `from`. `None` if they are not available.
+fn records_in<'a>(
+    shape: &GridShape,
+    extent: &Extent,
+    from: Key,
+    blocks: &'a mut dyn Blocks,
+) -> Result<Option<Records<'a>>, Malformed> {
+    let Extent { reference, bytes } = extent;
+    if let Some(bytes) = bytes {
+        return Ok(blocks.get_part(reference, bytes.clone()).map(Records::new));
+    }
+
+    let offset = blocks.offset_before(reference, from);
+    blocks.get(reference).map(|payload| records(shape, reference, payload)?.skip_bytes(offset)).transpose()
 }
 
 /// A resumable scan over a room's messages, in either direction.
@@ -159,21 +187,17 @@ impl Page {
             }
             let begun = segments.iter().filter(|segment| segment.first <= seq);
             let segment = begun.min_by_key(|segment| Reverse(segment.first)).ok_or(Malformed)?;
-            let &Entry { reference, .. } = segment.run.find(key).ok_or(Malformed)?;
 
-            let counts = segment.first.max(self.lowest_wanted());
-            let offset = blocks.offset_before(&reference, Key { seq: counts, ..key });
-            let Some(payload) = blocks.get(&reference) else {
+            let from = Key { seq: segment.first.max(self.lowest_wanted()), ..key };
+            let to = Key { seq: self.highest_wanted(), ..key };
+            let extent = segment.run.extent_around(key, from, to).ok_or(Malformed)?;
+            let Some(records) = records_in(view.shape, &extent, from, blocks)? else {
                 self.expect(view, blocks);
-                return Ok(Ended::Needs(reference));
+                return Ok(Ended::Needs(extent.reference));
             };
+
             self.blocks += 1;
-            if !self.take(
-                view,
-                records(view.shape, &reference, payload)?.skip_bytes(offset)?,
-                counts,
-                sink,
-            )? {
+            if !self.take(view, records.skip_before(from)?, sink)? {
                 return Ok(Ended::Done);
             }
         }
@@ -183,41 +207,47 @@ impl Page {
     fn lowest_wanted(&self) -> u64 {
         match self.direction {
             Direction::Up => self.next,
-            Direction::Down => self.next.saturating_sub(u64::from(self.left) - 1),
+            Direction::Down => self.next.saturating_sub(u64::from(self.left) - 1).max(self.first),
+        }
+    }
+
+    /// The highest sequence that the rest of an incomplete page can have.
+    fn highest_wanted(&self) -> u64 {
+        match self.direction {
+            Direction::Up => self.next.saturating_add(u64::from(self.left) - 1).min(self.last),
+            Direction::Down => self.next,
         }
     }
 
     /// Passes the blocks that hold the rest of the page to [`Blocks::expect`], in the order they
     /// are needed.
     pub fn expect(&self, view: &View<'_>, blocks: &mut dyn Blocks) {
-        let Some(next) = self.next().filter(|_| self.left > 0) else { return };
-        let others = u64::from(self.left) - 1;
-        let (low, high) = match self.direction {
-            Direction::Up => (next, next.saturating_add(others).min(self.last)),
-            Direction::Down => (next.saturating_sub(others).max(self.first), next),
-        };
+        if self.next().is_none() || self.left == 0 {
+            return;
+        }
+        let low = self.lowest_wanted();
+        let high = self.highest_wanted();
+
         // Messages in a memtable are read from there, even if the newest run has them too.
         let in_memory = view.memory.iter().find_map(|table| table.first(self.room));
         let high = in_memory.map_or(high, |first| high.min(first - 1));
-        let mut holders = view.tree.holders(self.room, low, high);
+        let mut holders = view.tree.extents(self.room, low, high);
         if self.direction == Direction::Down {
             holders.reverse();
         }
-        holders.iter().for_each(|reference| blocks.expect(reference));
+        holders.iter().for_each(|extent| extent.announce(blocks));
     }
 
-    /// Yields the page's messages in one block, ignoring sequences below `counts`. Returns whether
+    /// Yields the page's messages in `records`, which begin with the lowest. Returns whether
     /// the sink wants more. Fails if the block lacks the next message.
     fn take(
         &mut self,
         view: &View<'_>,
         records: Records<'_>,
-        counts: u64,
         sink: &mut dyn FnMut(&Record<'_>) -> bool,
     ) -> Result<bool, Malformed> {
         let (room, next) = (self.room, self.next);
-        let of_room = records.skip_while(|record| record.key() < Key { room, seq: counts });
-        let of_room = of_room.take_while(|record| record.room == room);
+        let of_room = records.take_while(|record| record.room == room);
         let mut found = false;
         match self.direction {
             Direction::Up => {

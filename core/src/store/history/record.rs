@@ -96,6 +96,18 @@ impl<'a> Record<'a> {
         head
     }
 
+    /// The size of the record at the start of `bytes`, if there is one and its key is less than `key`.
+    #[inline]
+    pub(super) fn size_if_before(bytes: &[u8], key: Key) -> Option<usize> {
+        let head: &[u8; RECORD_HEAD] = bytes.first_chunk()?;
+        let room = u32::from_le_bytes(*head.first_chunk()?);
+        let meta = u16::from_le_bytes(*head[4..].first_chunk()?);
+        let seq = u64::from_le_bytes(*head[8..].first_chunk()?);
+        let content = u32::from_le_bytes(*head[32..].first_chunk()?);
+        (Key { room, seq } < key)
+            .then_some((RECORD_HEAD + usize::from(meta)).saturating_add(content as usize))
+    }
+
     /// Decodes the next record.
     #[inline]
     pub fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {

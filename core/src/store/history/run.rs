@@ -4,16 +4,18 @@
 //! Invariant: the index identifies exactly which block holds a message, so no read is wasted. It
 //! has the first key of each block and each room's first sequence in the run.
 //!
-//! The index is stored in blocks and also kept in memory, where it takes 72 bytes per records block
-//! and 12 per room. Layouts are in `docs/reference/grid-format.md`.
+//! The index is stored in blocks and also kept in memory, where it takes 88 bytes per records block
+//! and 12 per room, besides the sector maps. Layouts are in `docs/reference/grid-format.md`.
 
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::Key;
+use super::extent::{self, Extent};
 use super::record::{RECORD_HEAD, Record};
 use super::rest::Rest;
 use crate::store::grid::block::{BLOCK_HEADER, BLOCK_REF, BlockRef, Kind};
+use crate::store::grid::sector_map::SectorMap;
 use crate::store::grid::writer::Writer;
 use crate::store::grid::{GridFull, GridShape};
 use crate::wire::codec::{Malformed, Reader};
@@ -29,7 +31,7 @@ pub struct Entry {
     pub records: u32,
 }
 
-/// Bytes of an encoded [`Entry`], without its list of rooms.
+/// Bytes of an encoded [`Entry`], without its sector map and its list of rooms.
 pub const ENTRY: usize = BLOCK_REF + 4 + 8 + 8 + 4 + 4;
 /// Bytes per room that starts in a block.
 const START: usize = 4 + 8;
@@ -47,6 +49,10 @@ pub struct IndexRef {
 pub struct Run {
     pub entries: Rest<Entry>,
     pub index: Vec<IndexRef>,
+    /// The sector map of each entry.
+    maps: Rest<SectorMap>,
+    /// The encoded size of `maps`.
+    map_bytes: usize,
     /// The run's rooms in ascending order. `firsts` has each room's first sequence.
     rooms: Rest<u32>,
     firsts: Rest<u64>,
@@ -98,9 +104,35 @@ impl Run {
     /// The entries of the blocks that may hold keys in `from..=to`.
     #[must_use]
     pub fn between(&self, from: Key, to: Key) -> &[Entry] {
+        self.entries.get(self.positions(from, to)).unwrap_or(&[])
+    }
+
+    fn positions(&self, from: Key, to: Key) -> Range<usize> {
         let start = self.entries.partition_point(|entry| entry.first <= from).saturating_sub(1);
         let end = self.entries.partition_point(|entry| entry.first <= to);
-        self.entries.get(start..end).unwrap_or(&[])
+        start..end
+    }
+
+    /// The parts of blocks that may hold keys in `from..=to`.
+    pub(super) fn extents(&self, from: Key, to: Key) -> impl Iterator<Item = Extent> {
+        self.positions(from, to).map(move |at| self.extent(at, from, to))
+    }
+
+    /// The part with the keys in `from..=to` of the block that holds `key`.
+    pub(super) fn extent_around(&self, key: Key, from: Key, to: Key) -> Option<Extent> {
+        let at = self.entries.partition_point(|entry| entry.first <= key).checked_sub(1)?;
+        Some(self.extent(at, from, to))
+    }
+
+    fn extent(&self, at: usize, from: Key, to: Key) -> Extent {
+        let bytes = self.maps.get(at).and_then(|map| extent::locate(map, from, to));
+        Extent { reference: self.entries[at].reference, bytes }
+    }
+
+    fn push(&mut self, entry: Entry, map: SectorMap) {
+        self.map_bytes += map.size();
+        self.entries.push(entry);
+        self.maps.push(map);
     }
 
     /// The last block that starts before `until` and no later than `time` in `from`'s room, but
@@ -121,12 +153,14 @@ impl Run {
         self.entries.len() * size_of::<Entry>()
             + self.rooms.len() * START
             + self.index.len() * size_of::<IndexRef>()
+            + self.maps.len() * size_of::<SectorMap>()
+            + self.map_bytes
     }
 
     /// Encoded size of the index, in bytes.
     #[must_use]
     pub fn index_bytes(&self) -> usize {
-        self.entries.len() * ENTRY + self.rooms.len() * START
+        self.entries.len() * ENTRY + self.rooms.len() * START + self.map_bytes
     }
 
     /// All blocks of the run.
@@ -150,6 +184,8 @@ impl Run {
         }
         self.index.drain(..blocks);
         self.entries.forget(entries);
+        self.map_bytes -= self.maps[..entries].iter().map(SectorMap::size).sum::<usize>();
+        self.maps.forget(entries);
         if entries > 0 {
             let first = self.entries.first().map_or(Key::END, |entry| entry.first);
             let rooms = self.rooms.partition_point(|room| *room < first.room);
@@ -179,11 +215,14 @@ impl Run {
         for _ in 0..entries {
             let reference = BlockRef::decode(&mut fields, shape)?;
             let first = Key { room: fields.u32()?, seq: fields.u64()? };
-            let (time, records, starts) = (fields.u64()?, fields.u32()?, fields.u32()?);
+            let time = fields.u64()?;
+            let mut records = fields.u32()?;
+            let map = SectorMap::decode_after(&mut records, &mut fields, shape)?;
+            let starts = fields.u32()?;
             if self.entries.last().is_some_and(|last| last.first >= first) || records == 0 {
                 return Err(Malformed);
             }
-            self.entries.push(Entry { reference, first, time, records });
+            self.push(Entry { reference, first, time, records }, map);
             for _ in 0..starts {
                 let start = Key { room: fields.u32()?, seq: fields.u64()? };
                 if start < first || self.rooms.last().is_some_and(|last| *last >= start.room) {
@@ -206,7 +245,7 @@ impl Run {
             out.extend_from_slice(&entry.first.room.to_le_bytes());
             out.extend_from_slice(&entry.first.seq.to_le_bytes());
             out.extend_from_slice(&entry.time.to_le_bytes());
-            out.extend_from_slice(&entry.records.to_le_bytes());
+            self.maps[at].encode_after(entry.records, out);
             out.extend_from_slice(&(starts.len() as u32).to_le_bytes());
             for at in starts {
                 out.extend_from_slice(&self.rooms[at].to_le_bytes());
@@ -258,9 +297,16 @@ impl Run {
         writer.release(&self.index[group].reference);
         let end = start + self.index[group].entries as usize + bodies.len() - 1;
         self.entries.replace(at..at + 1, entries);
+
+        let maps: Vec<SectorMap> = bodies.iter().map(|body| extent::map_of(body, writer)).collect();
+        self.map_bytes += maps.iter().map(SectorMap::size).sum::<usize>();
+        self.map_bytes -= self.maps[at].size();
+        self.maps.replace(at..at + 1, maps);
+
         let mut index = Vec::new();
         while start < end {
-            let mut sizes = (start..end).map(|at| ENTRY + START * self.starts_in(at, Key::END).len());
+            let mut sizes = (start..end)
+                .map(|at| ENTRY + self.maps[at].size() + START * self.starts_in(at, Key::END).len());
             let mut room = writer.shape.body_max();
             let fits = sizes.by_ref().take_while(|size| {
                 room.checked_sub(*size).is_some_and(|left| {
@@ -417,14 +463,15 @@ impl Builder {
             return Ok(());
         }
         let starts = self.run.rooms.len() - self.run.starts(self.first);
-        let size = ENTRY + START * starts;
+        let map = extent::map_of(&self.payload[BLOCK_HEADER..], writer);
+        let size = ENTRY + map.size() + START * starts;
         if self.open_bytes + size > writer.shape.body_max() {
             self.write_index(writer)?;
             (self.open, self.open_bytes, self.written) = (0, 0, false);
         }
         let reference = writer.make_of(Kind::Records, &mut self.payload)?;
         let Self { first, time, records, .. } = *self;
-        self.run.entries.push(Entry { reference, first, time, records });
+        self.run.push(Entry { reference, first, time, records }, map);
         self.open += 1;
         self.open_bytes += size;
         self.dirty = true;
@@ -474,6 +521,14 @@ impl<'a> Records<'a> {
         self.fields.take(bytes)?;
         Ok(self)
     }
+
+    /// Skips the records before `key` without decoding them.
+    pub(super) fn skip_before(mut self, key: Key) -> Result<Self, Malformed> {
+        while let Some(size) = Record::size_if_before(self.fields.rest(), key) {
+            self.fields.take(size)?;
+        }
+        Ok(self)
+    }
 }
 
 impl<'a> Iterator for Records<'a> {
@@ -495,7 +550,7 @@ mod tests {
     use alloc::vec;
     use proptest::prelude::*;
 
-    const SHAPE: GridShape = GridShape { offset: 0, block_sectors: 1, blocks_max: 500, step: 1 };
+    const SHAPE: GridShape = GridShape { offset: 0, block_sectors: 2, blocks_max: 500, step: 1 };
 
     fn read_back(run: &Run, disk: &Disk) -> Run {
         let mut bytes = Vec::new();
@@ -533,6 +588,7 @@ mod tests {
             for (time, (skip, size, is_end)) in sizes.iter().enumerate() {
                 (room, seq) = if *skip > 0 { (room + skip, 5) } else { (room, seq + 1) };
                 let content = vec![7; *size];
+                writer.maps_sectors = size % 3 > 0;
                 let record = Record {
                     room, seq, time: time as u64, parent: 0, chain: Digest::ZERO, state: State::Whole,
                     meta: &[], content: &content,
@@ -564,6 +620,10 @@ mod tests {
                 prop_assert_eq!(records.len(), entry.records as usize);
                 for key in &records {
                     prop_assert_eq!(run.find(*key).map(|found| found.first), Some(entry.first));
+                    if let Some(bytes) = run.extent_around(*key, *key, *key).unwrap().bytes {
+                        let part = &disk[&entry.reference.address][bytes];
+                        prop_assert!(Records::new(part).any(|record| record.key() == *key));
+                    }
                 }
                 found.extend(records);
             }

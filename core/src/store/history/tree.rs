@@ -13,6 +13,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::Key;
+use super::extent::Extent;
 use super::job::{Input, Job, Purpose};
 use super::run::{Builder, Entry, Run};
 use crate::store::grid::GridShape;
@@ -191,6 +192,11 @@ impl Tree {
     /// disk.
     #[must_use]
     pub fn holders(&self, room: u32, low: u64, high: u64) -> Vec<BlockRef> {
+        self.extents(room, low, high).iter().map(|extent| extent.reference).collect()
+    }
+
+    /// Like [`Self::holders`], with the part of each block that has the messages.
+    pub(super) fn extents(&self, room: u32, low: u64, high: u64) -> Vec<Extent> {
         let mut segments = Vec::new();
         self.segments(room, |segment| segments.push(segment));
         segments.sort_unstable_by_key(|segment| segment.first);
@@ -200,8 +206,7 @@ impl Tree {
             let end = segments.get(at + 1).map_or(high, |next| high.min(next.first.saturating_sub(1)));
             let start = low.max(segment.first);
             if start <= end {
-                let entries = segment.run.between(Key { room, seq: start }, Key { room, seq: end });
-                holders.extend(entries.iter().map(|entry| entry.reference));
+                holders.extend(segment.run.extents(Key { room, seq: start }, Key { room, seq: end }));
             }
         }
         holders

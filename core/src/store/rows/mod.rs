@@ -356,7 +356,10 @@ impl Rows {
 
     /// Bytes that the indexes and filters take in memory.
     pub(super) fn index_memory(&self) -> usize {
-        self.runs().flat_map(|run| &run.entries).map(|entry| size_of_val(entry) + entry.filter.len()).sum()
+        self.runs()
+            .flat_map(|run| &run.entries)
+            .map(|entry| size_of_val(entry) + entry.filter.len() + entry.map.size())
+            .sum()
     }
 
     /// An upper bound of the rows' bytes in the next manifest, without the references of new blocks.

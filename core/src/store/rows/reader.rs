@@ -4,6 +4,8 @@
 //! all blocks that can be fetched together, and discards the result at the end.
 
 use alloc::vec::Vec;
+use core::cmp::Ordering;
+use core::ops::Range;
 
 use super::misses::ScannedRange;
 use super::row::{self, Body, Bytes, Life, Owner, StoredRow, concat};
@@ -11,7 +13,9 @@ use super::run::{Cursor, IndexEntry, Run, is_past};
 use super::{RowTable, SECOND, filter, is_held, tree_of};
 use crate::store::forest::Forest;
 use crate::store::grid::block::BlockRef;
+use crate::store::grid::sector_map::SectorMap;
 use crate::store::history::reader::Blocks;
+use crate::store::layout::PAYLOAD;
 
 /// Among fetched rows, a key that begins with this records a call of [`Source::cover`].
 const COVERED: u8 = 0xff;
@@ -19,6 +23,8 @@ const COVERED: u8 = 0xff;
 const WINDOW: usize = 128;
 /// A descending scan gives up after this many blocks without a living row.
 const DEAD_BLOCKS_MAX: usize = 32;
+/// The most bytes of a block that are read without the rest. Only a whole block allows a binary search.
+const PART_MAX: usize = 4 * PAYLOAD;
 
 /// Why a read has no result yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +35,9 @@ pub(crate) enum Missing {
 
 /// Takes a row's key after the prefix, and its value. Returns whether it wants more.
 type Sink<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
+
+/// Finds the range of a block's payload that a read needs.
+type Locate<'a> = dyn Fn(&SectorMap) -> Option<Range<usize>> + 'a;
 
 /// Where the rows of earlier intervals come from.
 pub(crate) struct Source<'a> {
@@ -102,7 +111,7 @@ impl<'a> Source<'a> {
 
         for entry in forest.rows.runs_below_frozen(key).iter().filter_map(|run| run.find(key, hash)) {
             let mut found = None;
-            self.with_body(forest, entry, &mut |body| {
+            self.with_body(forest, entry, &|map| map.locate(key, &|other| other.cmp(key)), &mut |body| {
                 let offset = body.partition_point(&|other| other < key);
                 let row = row::first_row(&body.rows[offset..]);
                 found = row.filter(|row| row.key == key).map(|row| concat(&[row.value]));
@@ -114,11 +123,13 @@ impl<'a> Source<'a> {
         Some(Bytes::new())
     }
 
-    /// Passes an entry's block to `read`. If the block is missing or malformed, records that and returns `None`.
+    /// Passes an entry's block to `read`, or only the part that `locate` finds. If that is missing or malformed,
+    /// records that and returns `None`.
     fn with_body(
         &mut self,
         forest: &Forest,
         entry: &IndexEntry,
+        locate: &Locate<'_>,
         read: &mut dyn FnMut(Body<'_>),
     ) -> Option<()> {
         let blocks = self.blocks.as_mut()?;
@@ -132,7 +143,18 @@ impl<'a> Source<'a> {
             None => Missing::Block(entry.reference),
         };
 
-        blocks.expect(&entry.reference);
+        // Execution fetches whole blocks, because each miss delays the shard.
+        let reads_parts = self.fetched.is_none() && why != Missing::Malformed;
+        match locate(&entry.map).filter(|bytes| reads_parts && bytes.len() <= PART_MAX) {
+            Some(bytes) => {
+                if let Some(rows) = blocks.get_part(&entry.reference, bytes.clone()) {
+                    read(Body::of_part(rows));
+                    return Some(());
+                }
+                blocks.expect_part(&entry.reference, bytes);
+            }
+            None => blocks.expect(&entry.reference),
+        }
         self.missing.get_or_insert(why);
         None
     }
@@ -154,6 +176,21 @@ impl<'a> Source<'a> {
         } else if let Some(fetched) = self.receiver() {
             scanned.record(fetched);
         }
+    }
+
+    /// Like [`Self::scan`], for a query that knows the key before which it ends, and so reads fewer sectors.
+    pub(crate) fn scan_range(
+        &mut self,
+        forest: &Forest,
+        prefix: &[u8],
+        keys: Range<&[u8]>,
+        sink: &mut Sink<'_>,
+    ) {
+        debug_assert!(
+            !self.counts_misses && self.fetched.is_none(),
+            "the range is not recorded for execution"
+        );
+        self.scan_until(forest, prefix, keys.start, Some(&concat(&[prefix, keys.end])), sink);
     }
 
     /// Passes the rows with a prefix to `sink` in descending order, from the row before `before`. It reads upward, in
@@ -213,7 +250,7 @@ impl<'a> Source<'a> {
         let mut maps = [&rows.active.rows, older].map(|map| map.range(prefix, &from).peekable());
         let mut cursors: Vec<Cursor> = runs.iter().map(|run| Cursor::new(run, &from)).collect();
 
-        while self.refill(forest, runs, &mut cursors, prefix, &from) {
+        while self.refill(forest, runs, &mut cursors, prefix, &from, end) {
             // Of equal keys, `min_by_key` returns the first, which is the newest version.
             let heads =
                 maps.iter_mut().filter_map(|map| map.peek().map(|&(key, value)| StoredRow { key, value }));
@@ -249,22 +286,28 @@ impl<'a> Source<'a> {
         cursors: &mut [Cursor],
         prefix: &[u8],
         from: &[u8],
+        end: Option<&[u8]>,
     ) -> bool {
+        let is_beyond = |key: &[u8]| is_past(key, prefix) || end.is_some_and(|end| key >= end);
+        let compare_to_last = |key: &[u8]| if is_beyond(key) { Ordering::Greater } else { Ordering::Less };
+        let locate = |map: &SectorMap| map.locate(from, &compare_to_last);
+
         let mut is_complete = true;
         for (cursor, run) in cursors.iter_mut().zip(runs) {
-            let is_within = |entry: &&IndexEntry| !is_past(&entry.first, prefix);
+            let is_within = |entry: &&IndexEntry| !is_beyond(&entry.first);
             let Some(entry) = cursor.wants(run) else { continue };
             if !is_within(&entry) {
                 cursor.entry = run.entries.len();
                 continue;
             }
 
-            let loaded = self.with_body(forest, entry, &mut |body| cursor.load(run, body, prefix, from));
+            let loaded =
+                self.with_body(forest, entry, &locate, &mut |body| cursor.load(run, body, prefix, from));
             if loaded.is_none() {
                 // The scan is repeated from its start, so it reads ahead as far as it has come.
                 let ahead = run.entries[cursor.entry..].iter().take(cursor.entry - run.entry_from(from));
                 for entry in ahead.take_while(is_within) {
-                    self.with_body(forest, entry, &mut |_| {});
+                    self.with_body(forest, entry, &locate, &mut |_| {});
                 }
                 is_complete = false;
             }

@@ -158,6 +158,14 @@ pub(super) struct Body<'a> {
 }
 
 impl<'a> Body<'a> {
+    /// Where the rows start in a body.
+    pub(super) const ROWS_OFFSET: usize = 4;
+
+    /// Some consecutive rows of a block. They are searched linearly.
+    pub(super) fn of_part(rows: &'a [u8]) -> Self {
+        Self { rows, offsets: &[] }
+    }
+
     pub(super) fn parse(body: &'a [u8]) -> Result<Self, Malformed> {
         let (size, rest) = body.split_first_chunk().ok_or(Malformed)?;
         let (rows, offsets) = rest.split_at_checked(u32::from_le_bytes(*size) as usize).ok_or(Malformed)?;

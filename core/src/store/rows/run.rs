@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 
 use super::filter;
 use super::row::{self, Body, Bytes, CLASSES, KEY_MAX, OVERHEAD, StoredRow, concat};
-use crate::store::grid::block::{self, BLOCK_REF, Block, BlockRef, Kind};
+use crate::store::grid::block::{self, BLOCK_HEADER, BLOCK_REF, Block, BlockRef, Kind};
+use crate::store::grid::sector_map::{MapBuilder, SectorMap};
 use crate::store::grid::writer::Writer;
 use crate::store::grid::{GridFull, GridShape};
 use crate::store::history::run::IndexRef;
@@ -22,11 +23,17 @@ pub(super) struct IndexEntry {
     pub(super) filter: Box<[u8]>,
     /// The number of the block's rows in each class.
     pub(super) counts: [u32; CLASSES],
+    pub(super) map: SectorMap,
 }
 
 impl IndexEntry {
     fn size(&self) -> usize {
-        BLOCK_REF + 4 * (3 + CLASSES) + self.first.len() + self.last.len() + self.filter.len()
+        BLOCK_REF
+            + 4 * (3 + CLASSES)
+            + self.first.len()
+            + self.last.len()
+            + self.filter.len()
+            + self.map.size()
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
@@ -34,17 +41,22 @@ impl IndexEntry {
         put_bytes(&self.first, out);
         put_bytes(&self.last, out);
         put_bytes(&self.filter, out);
-        self.counts.into_iter().for_each(|count| put_count(count as usize, out));
+        let [counts @ .., last_count] = self.counts;
+        counts.into_iter().for_each(|count| put_count(count as usize, out));
+        self.map.encode_after(last_count, out);
     }
 
     fn decode(fields: &mut Reader<'_>, shape: &GridShape) -> Result<Self, Malformed> {
-        Ok(Self {
+        let mut entry = Self {
             reference: BlockRef::decode(fields, shape)?,
             first: decode_key(fields)?,
             last: decode_key(fields)?,
             filter: fields.long()?.into(),
             counts: [fields.u32()?, fields.u32()?, fields.u32()?],
-        })
+            map: SectorMap::default(),
+        };
+        entry.map = SectorMap::decode_after(&mut entry.counts[CLASSES - 1], fields, shape)?;
+        Ok(entry)
     }
 
     /// Parses the entry's block, whose digest the caller has verified.
@@ -209,7 +221,8 @@ impl Builder {
         let reference = writer.make(Kind::Pages, |out| Body::encode(&self.rows, out))?;
         let filter = filter::build(&self.hashes);
         let counts = core::mem::take(&mut self.counts);
-        let entry = IndexEntry { reference, first, last, filter, counts };
+        let map = if writer.maps_sectors { self.sector_map() } else { SectorMap::default() };
+        let entry = IndexEntry { reference, first, last, filter, counts, map };
 
         let index_bytes: usize = self.entries[self.indexed..].iter().map(IndexEntry::size).sum();
         if index_bytes + entry.size() > writer.shape.body_max() {
@@ -220,6 +233,18 @@ impl Builder {
         self.rows.clear();
         self.hashes.clear();
         Ok(())
+    }
+
+    /// The sector map of the open block.
+    fn sector_map(&self) -> SectorMap {
+        let start = BLOCK_HEADER + Body::ROWS_OFFSET;
+        let mut map = MapBuilder::new(start..start + self.rows.len());
+        let mut rest = &self.rows[..];
+        while let Some(row) = row::first_row(rest) {
+            map.push(row.key, row.encoded_size());
+            rest = &rest[row.encoded_size()..];
+        }
+        map.finish()
     }
 
     /// Queues all that is open: at most three blocks.

@@ -16,6 +16,7 @@
 use alloc::vec::Vec;
 
 use super::caches::{CacheBudget, Caches};
+use super::sector_reads::SectorRead;
 use super::state_transfer::Sync;
 use super::verified_blocks::VerifiedBlocks;
 use crate::io::{DiskOp, Effects};
@@ -55,6 +56,8 @@ const UNANSWERED_MAX: u32 = 8;
 pub(in crate::vsr) struct Blocks {
     pub(in crate::vsr) caches: Caches,
     fetches: Vec<Fetch>,
+    /// Oldest first. They count as fetches for pages.
+    pub(super) sector_reads: Vec<SectorRead>,
     loaded: Vec<Loaded>,
     /// Being read for peers.
     serving: Vec<(BlockRef, ReplicaId)>,
@@ -117,6 +120,7 @@ impl Blocks {
         Self {
             caches: Caches::new(layout, CacheBudget::default()),
             fetches: Vec::new(),
+            sector_reads: Vec::new(),
             loaded: Vec::new(),
             serving: Vec::new(),
             writing: 0,
@@ -179,6 +183,16 @@ impl Blocks {
     /// Whether the block is being fetched.
     pub(in crate::vsr) fn is_fetched(&self, reference: &BlockRef) -> bool {
         self.fetches.iter().any(|fetch| fetch.reference == *reference)
+    }
+
+    /// Whether the budget for this purpose allows another fetch.
+    pub(super) fn can_fetch(&self, purpose: Purpose) -> bool {
+        let most = match purpose {
+            Purpose::Page => FOR_PAGES - self.sector_reads.len(),
+            Purpose::Work => FOR_WORK,
+            Purpose::Execution => FOR_EXECUTION,
+        };
+        self.fetches.iter().filter(|fetch| fetch.purpose == purpose).count() < most
     }
 
     fn put(&mut self, reference: BlockRef, payload: Vec<u8>, repairs: bool) {
@@ -244,13 +258,7 @@ impl<M: Machine> Replica<M> {
         let known = fetches.iter().any(|fetch| fetch.reference == reference);
         // One read per address at a time, because the token holds only the address.
         let read = |fetch: &Fetch| fetch.is_read() && fetch.reference.address == reference.address;
-        let most = match purpose {
-            Purpose::Page => FOR_PAGES,
-            Purpose::Work => FOR_WORK,
-            Purpose::Execution => FOR_EXECUTION,
-        };
-        let full = fetches.iter().filter(|fetch| fetch.purpose == purpose).count() >= most;
-        if known || full || fetches.iter().any(read) {
+        if known || !self.blocks.can_fetch(purpose) || fetches.iter().any(read) {
             return;
         }
         let token = |address| Waits::BlockRead { address };

@@ -21,6 +21,7 @@ pub(crate) mod found;
 pub(crate) mod interval;
 pub(crate) mod pacer;
 mod padding;
+pub(crate) mod sector_reads;
 pub(crate) mod state_transfer;
 pub(crate) mod superblock_writer;
 pub(crate) mod verified_blocks;

@@ -27,10 +27,10 @@ use crate::errors::ErrorCode;
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::{Machine, Unanswered};
 use crate::store::grid::block::BlockRef;
-use crate::store::history::reader::Blocks as _;
 use crate::types::{EdgeId, ReplicaId};
 use crate::vsr::checkpoint::block_io::Purpose;
 use crate::vsr::checkpoint::found::Found;
+use crate::vsr::checkpoint::sector_reads::QuerySectors;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica};
 use crate::wire::chat::AnswerHead;
@@ -147,7 +147,8 @@ impl<M: Machine> Replica<M> {
             return self.ignore(Ignored::Duplicate);
         }
         let mut wants = Vec::new();
-        match self.try_answer(edge, query, (&[], &mut wants), effects) {
+        let mut sectors = QuerySectors::default();
+        match self.try_answer(edge, query, &[], &mut wants, &mut sectors, effects) {
             Ok(()) => {}
             Err(Unanswered::Malformed) => effects.push(Effect::Stop(Fatal::CheckpointLost)),
             Err(Unanswered::Needs(_)) if self.reads.parked() >= QUERIES_MAX => self.ignore(Ignored::NoRoom),
@@ -155,20 +156,23 @@ impl<M: Machine> Replica<M> {
                 self.mark(Mark::QueryWaits);
                 let (query, blocks) = (query.clone(), Vec::new());
                 let generation = self.machine.forest().generation();
-                self.reads.park(WaitingQuery { edge, query, blocks, needs, wants, generation });
+                self.reads.park(WaitingQuery { edge, query, blocks, needs, wants, sectors, generation });
             }
         }
     }
 
-    /// Answers the query, unless a block is missing. `wants` then lists it and the blocks needed after it.
+    /// Answers the query, unless a block is missing. `wants` and `sectors` then list what to fetch.
     fn try_answer(
         &mut self,
         edge: EdgeId,
         query: &Frame,
-        (own, wants): (&[(BlockRef, Vec<u8>)], &mut Vec<BlockRef>),
+        own: &[(BlockRef, Vec<u8>)],
+        wants: &mut Vec<BlockRef>,
+        sectors: &mut QuerySectors,
         effects: &mut Effects,
     ) -> Result<(), Unanswered> {
         wants.clear();
+        sectors.wants.clear();
         // A buffer holds a slot including its trailers, which is more than a frame may carry.
         let most = self.config.layout.entry_max().min(ANSWER_MAX);
         let Some(mut draft) = self.pool.draft(most).map(|draft| draft.limited(most)) else {
@@ -181,11 +185,16 @@ impl<M: Machine> Replica<M> {
             self.mark(Mark::ReadBehind);
         } else {
             self.pass_history_id();
-            let mut found =
-                Found { own, forest: Some(self.machine.forest()), caches: &mut self.blocks.caches, wants };
+            let mut found = Found {
+                own,
+                forest: Some(self.machine.forest()),
+                caches: &mut self.blocks.caches,
+                wants,
+                sectors: Some(sectors),
+            };
             if let Err(why) = self.machine.query(query.body(), &mut found, &mut draft) {
                 if let Unanswered::Needs(reference) = why {
-                    found.expect(&reference);
+                    found.stopped_at(&reference);
                 }
                 return Err(why);
             }
@@ -239,7 +248,8 @@ impl<M: Machine> Replica<M> {
                 // No replica has the block. The edge retries, and may then get a newer reference.
                 return false;
             }
-            if !query.wants.is_empty() {
+            self.fetch_sectors(&mut query.sectors, effects);
+            if !query.wants.is_empty() || !query.sectors.wants.is_empty() {
                 return true;
             }
             if !self.still_needs(query, effects) {
@@ -251,7 +261,8 @@ impl<M: Machine> Replica<M> {
     /// Tries to answer. Returns true if a block is missing, after refreshing the query's references.
     fn still_needs(&mut self, query: &mut WaitingQuery, effects: &mut Effects) -> bool {
         query.generation = self.machine.forest().generation();
-        match self.try_answer(query.edge, &query.query, (&query.blocks, &mut query.wants), effects) {
+        let WaitingQuery { blocks, wants, sectors, .. } = query;
+        match self.try_answer(query.edge, &query.query, blocks, wants, sectors, effects) {
             Err(Unanswered::Needs(needs)) => {
                 query.needs = needs;
                 return true;

@@ -7,7 +7,6 @@ use alloc::vec::Vec;
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::{Machine, Unanswered};
 use crate::store::grid::block::BlockRef;
-use crate::store::history::reader::Blocks as _;
 use crate::vsr::checkpoint::block_io::Purpose;
 use crate::vsr::checkpoint::found::Found;
 use crate::vsr::replica::Replica;
@@ -38,10 +37,11 @@ impl<M: Machine> Replica<M> {
 
             let Prefetch { done, own, wants, .. } = &mut self.commit.prefetch;
             let done_before = *done;
-            let mut found = Found { own, forest: None, caches: &mut self.blocks.caches, wants };
+            let mut found =
+                Found { own, forest: None, caches: &mut self.blocks.caches, wants, sectors: None };
             let result = self.machine.prefetch(timestamp, &mut requests, done, &mut found);
             if let Err(Unanswered::Needs(reference)) = result {
-                found.expect(&reference);
+                found.stopped_at(&reference);
             }
 
             if *done > done_before || result.is_ok() {

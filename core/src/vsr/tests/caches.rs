@@ -91,3 +91,62 @@ fn caches_give_way_to_the_claims_of_tables() {
     stored.one.maintain_caches();
     assert_eq!(stored.one.cache_usage().bytes, 0);
 }
+
+/// A replica whose blocks have sector maps.
+fn mapped_at(op: u64, bytes: u64) -> Stored {
+    let mut stored = cached_at(2, bytes);
+    stored.one.machine.forest_mut().allows_sector_maps = true;
+    stored.execute_through(op);
+    stored
+}
+
+fn answer_to(stored: &mut Stored, from: u64, limit: u32) -> Vec<u8> {
+    stored.done.clear();
+    stored.effects.clear();
+    reads::ask(stored, 1, from, limit);
+    stored.settle();
+
+    let frames = frames_of(|effects| effects.append(&mut stored.effects));
+    let answer = frames.iter().find(|(_, frame)| frame.header.command() == Command::Answer);
+    answer.expect("it is answered").1.body().to_vec()
+}
+
+#[test]
+fn sectors_give_the_same_answers_as_whole_blocks() {
+    let mut plain = cached_at(33, 0);
+    for bytes in [0, 10_000, PLENTY] {
+        let mut mapped = mapped_at(33, bytes);
+        for from in 1..40 {
+            assert_eq!(answer_to(&mut mapped, from, 3), answer_to(&mut plain, from, 3));
+            assert!(mapped.done.iter().all(|waits| matches!(waits, Waits::SectorsRead { .. })));
+        }
+    }
+}
+
+#[test]
+fn one_message_takes_one_sector_of_the_cache_and_is_read_once() {
+    let mut stored = mapped_at(33, PLENTY);
+    for reads in [1, 0] {
+        answer_to(&mut stored, 1, 1);
+        assert_eq!(stored.done.len(), reads);
+        assert_eq!(stored.one.cache_usage().bytes / SECTOR as u64, 1);
+    }
+}
+
+#[test]
+fn a_damaged_sector_has_its_whole_block_repaired() {
+    let mut stored = mapped_at(33, PLENTY);
+    reads::ask(&mut stored, 1, 1, 1);
+    assert!(stored.run_until(|waits| matches!(waits, Waits::SectorsRead { .. })));
+    let DiskOp::Read { offset, .. } = stored.asked[0] else { panic!("{:?}", stored.asked) };
+    let intact = stored.part(offset, SECTOR).to_vec();
+
+    stored.corrupt(offset);
+    stored.settle();
+    assert!(!sends(&stored.effects, Command::Answer));
+
+    assert!(stored.be_served_by(&mut mapped_at(33, 0)));
+    stored.settle();
+    assert!(sends(&stored.effects, Command::Answer));
+    assert_eq!(stored.part(offset, SECTOR), intact);
+}

@@ -114,9 +114,15 @@ impl ElasticCache {
 
     /// Drops some of the blocks that are no longer referenced, and returns memory that the budget needs back.
     pub(super) fn maintain(&mut self, is_referenced: &dyn Fn(u64) -> bool) {
+        self.maintain_scaled(1, is_referenced);
+    }
+
+    /// Like [`Self::maintain`], with `scale` times as many frames.
+    pub(super) fn maintain_scaled(&mut self, scale: usize, is_referenced: &dyn Fn(u64) -> bool) {
+        let most = scale * MAINTAINED_MAX;
         let end =
             if self.unexamined == 0 { self.frames.len() } else { self.unexamined.min(self.frames.len()) };
-        self.unexamined = end.saturating_sub(MAINTAINED_MAX);
+        self.unexamined = end.saturating_sub(most);
         // Downward, because an eviction moves the last frame into the gap.
         for at in (self.unexamined..end).rev() {
             let address = self.frames[at].reference.address;
@@ -126,12 +132,8 @@ impl ElasticCache {
         }
 
         // In proportion to the size, so that the first cache to be maintained does not pay for all.
-        let quota = if self.account.is_overdrawn() {
-            MAINTAINED_MAX
-        } else {
-            self.frames.len().div_ceil(SHRINK_STEP)
-        };
-        for _ in 0..quota.min(MAINTAINED_MAX) {
+        let quota = if self.account.is_overdrawn() { most } else { self.frames.len().div_ceil(SHRINK_STEP) };
+        for _ in 0..quota.min(most) {
             if self.account.must_shrink()
                 && let Some(victim) = self.victim()
             {

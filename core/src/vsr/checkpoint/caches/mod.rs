@@ -1,17 +1,20 @@
 //! A replica's block caches.
 //!
-//! History and rows are cached apart, so that reading history does not delay execution. Each has an elastic cache,
-//! which draws on the node's budget, and a small fixed reserve, which fills only when the budget has nothing left.
+//! Blocks of history, blocks of rows and the single sectors that queries read are cached apart, so that reading
+//! history does not delay execution. Each has an elastic cache, which draws on the node's budget, and a small fixed
+//! reserve, which fills only when the budget has nothing left.
 //!
 //! Invariant: only queries and execution insert blocks. Scrubbing, compaction and peers evict nothing.
 
 mod budget;
 mod elastic;
+mod sectors;
 #[cfg(test)]
 mod tests;
 
 pub use self::budget::CacheBudget;
 use self::elastic::ElasticCache;
+use self::sectors::SectorCache;
 use crate::machine::Machine;
 use crate::store::grid::block::{self, BlockRef};
 use crate::store::grid::cache::Cache;
@@ -34,7 +37,7 @@ pub struct CacheUsage {
     pub limit_bytes: u64,
     /// Lookups that found their block.
     pub hits: u64,
-    /// Blocks that were fetched for queries and execution.
+    /// Blocks and parts of blocks that were fetched for queries and execution.
     pub misses: u64,
 }
 
@@ -45,19 +48,21 @@ pub(in crate::vsr) struct Caches {
     rows: ElasticCache,
     history_reserve: Cache,
     rows_reserve: Cache,
-    misses: u64,
+    pub(super) sectors: SectorCache,
+    pub(super) misses: u64,
 }
 
 impl Caches {
     pub(super) fn new(layout: &Layout, budget: CacheBudget) -> Self {
         let grid = layout.grid();
-        let blocks = (layout.blocks_max as usize / 16).clamp(8, CACHED_MAX / 2);
+        let blocks = (layout.blocks_max as usize / 16).clamp(8, CACHED_MAX / 4);
         let rows = (layout.blocks_max as usize / ROWS_SHARE).min(CACHED_MAX / 2);
         Self {
             history: ElasticCache::new(grid, &budget),
             rows: ElasticCache::new(grid, &budget),
             history_reserve: Cache::new(blocks, grid.payload_max()),
             rows_reserve: Cache::new(rows, grid.payload_max()),
+            sectors: SectorCache::new(grid, blocks * grid.block_sectors as usize, &budget),
             misses: 0,
             budget,
         }
@@ -99,6 +104,7 @@ impl Caches {
     pub(super) fn invalidate(&mut self, address: u64) {
         self.history.invalidate(address);
         self.rows.invalidate(address);
+        self.sectors.invalidate(address);
     }
 }
 
@@ -111,12 +117,13 @@ impl<M: Machine> Replica<M> {
     /// The state of the block caches, for metrics.
     #[must_use]
     pub fn cache_usage(&self) -> CacheUsage {
-        let Caches { budget, history, rows, history_reserve, rows_reserve, misses } = &self.blocks.caches;
+        let Caches { budget, history, rows, history_reserve, rows_reserve, sectors, misses } =
+            &self.blocks.caches;
         let reserve_hits = history_reserve.hits_and_misses().0 + rows_reserve.hits_and_misses().0;
         CacheUsage {
-            bytes: history.bytes() + rows.bytes(),
+            bytes: history.bytes() + rows.bytes() + sectors.bytes(),
             limit_bytes: budget.limit(),
-            hits: history.hits + rows.hits + reserve_hits,
+            hits: history.hits + rows.hits + sectors.hits() + reserve_hits,
             misses: *misses,
         }
     }
@@ -127,5 +134,6 @@ impl<M: Machine> Replica<M> {
         let is_referenced = |address| free_set.is_referenced(address);
         self.blocks.caches.history.maintain(&is_referenced);
         self.blocks.caches.rows.maintain(&is_referenced);
+        self.blocks.caches.sectors.maintain(&is_referenced);
     }
 }

@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use crate::shard::membership::{ByMember, Members};
 use crate::store::grid::block::BlockRef;
 use crate::types::{EdgeId, Instant, ReplicaId};
+use crate::vsr::checkpoint::sector_reads::QuerySectors;
 use crate::wire::frame::Frame;
 use crate::wire::receipt::ReceiptKey;
 
@@ -35,8 +36,9 @@ pub(in crate::vsr) struct WaitingQuery {
     pub(super) blocks: Vec<(BlockRef, Vec<u8>)>,
     /// The block that it needs next.
     pub(super) needs: BlockRef,
-    /// `needs`, and the blocks that it is expected to need after that.
+    /// The whole blocks that it is expected to need.
     pub(super) wants: Vec<BlockRef>,
+    pub(super) sectors: QuerySectors,
     /// The [generation](crate::store::forest::Forest::generation) of the forest that these references are
     /// from.
     pub(super) generation: u64,
@@ -154,6 +156,11 @@ impl Reads {
 
     pub(super) fn park(&mut self, query: WaitingQuery) {
         self.parked.push(query);
+    }
+
+    /// The sectors of the parked reads whose turn it is to fetch.
+    pub(in crate::vsr) fn reading_sectors(&mut self) -> impl Iterator<Item = &mut QuerySectors> {
+        self.parked.iter_mut().take(super::QUERIES_READING).map(|query| &mut query.sectors)
     }
 
     /// Takes all parked reads, so that the replica can work on them. Pair it with [`Self::restore_parked`].
