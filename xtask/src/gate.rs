@@ -20,7 +20,7 @@ const TOLERANCE_PERCENT: f64 = 2.0;
 /// outweigh everything else if it had no count of its own.
 const HASHING: [&str; 2] = ["sha256_block_data_order", "sha2::sha256::"];
 
-/// Instructions by workload, with hashing apart.
+/// Instructions by workload, with hashing apart. For a cold read, the bytes from the disk.
 type Counts = BTreeMap<String, u64>;
 
 struct Measured {
@@ -54,9 +54,13 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     };
     for (name, count) in &measured.counts {
         let change = expected.get(name).map_or(f64::NAN, |expected| change_percent(*expected, *count));
-        println!("{name:<20} {count:>12} instructions  {change:+.2} %");
+        println!("{name:<20} {count:>12} {:<12}  {change:+.2} %", unit_of(name));
     }
     Ok(verdict("gate", &problems_of(&expected, &measured.counts)))
+}
+
+fn unit_of(workload: &str) -> &'static str {
+    if workload.starts_with("cold ") { "bytes" } else { "instructions" }
 }
 
 fn change_percent(expected: u64, found: u64) -> f64 {
@@ -70,11 +74,13 @@ fn problems_of(expected: &Counts, found: &Counts) -> Vec<String> {
     }
     let problem = |(name, count): (&String, &u64)| match change_percent(expected[name], *count) {
         change if change > TOLERANCE_PERCENT => {
-            Some(format!("{name} takes {change:.2} % more instructions. If that is intended, {update}"))
+            Some(format!("{name} takes {change:.2} % more {}. If that is intended, {update}", unit_of(name)))
         }
-        change if change < -TOLERANCE_PERCENT => {
-            Some(format!("{name} takes {:.2} % fewer instructions. To keep that gain, {update}", -change))
-        }
+        change if change < -TOLERANCE_PERCENT => Some(format!(
+            "{name} takes {:.2} % fewer {}. To keep that gain, {update}",
+            -change,
+            unit_of(name)
+        )),
         _ => None,
     };
     found.iter().filter_map(problem).collect()
@@ -125,7 +131,7 @@ fn measure(source: &Path, target: &Path) -> Outcome<Measured> {
     callgrind.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     callgrind.args(["--quiet", "--tool=callgrind", "--callgrind-out-file=profile", "--compress-strings=no"]);
     callgrind.args(["--toggle-collect=gate::cluster::counted", "--dump-after=gate::workload_ended"]);
-    let printed = output_of(callgrind.arg(program).current_dir(&folder))?;
+    let printed = output_of(callgrind.arg(&program).current_dir(&folder))?;
     let mut lines = printed.lines();
     let environment = json!({
         "compiler": output_of(Command::new("rustc").arg("--version").current_dir(source))?.trim(),
@@ -141,6 +147,11 @@ fn measure(source: &Path, target: &Path) -> Outcome<Measured> {
         fs::write(folder.join(workload), profile.replace("\ncalls=0 ", "\ncalls=1 "))?;
         let (hashing, rest) = split_profile(&profile)?;
         counts.extend([(workload.to_owned(), rest), (format!("{workload} hashing"), hashing)]);
+    }
+
+    let printed = output_of(Command::new(program).arg("disk"))?;
+    for (workload, bytes) in printed.lines().filter_map(|line| line.split_once(": ")) {
+        counts.insert(workload.to_owned(), bytes.parse()?);
     }
     Ok(Measured { environment, counts })
 }

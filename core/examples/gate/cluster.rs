@@ -12,7 +12,7 @@ use tigerchat_core::io::{
 use tigerchat_core::node::{Node, NodeEvent};
 use tigerchat_core::pool::{Pool, SharedBuffer};
 use tigerchat_core::shard::membership::Members;
-use tigerchat_core::store::layout::Layout;
+use tigerchat_core::store::layout::{Layout, SUPERBLOCK_ZONE};
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::{
     Address, ClusterId, ConnectionId, EdgeId, Instant, Now, ReplicaId, ShardId, UnixNanos,
@@ -31,7 +31,7 @@ const EDGE: usize = REPLICAS as usize;
 const STEP: Duration = Duration::from_micros(100);
 const STEPS_MAX: u32 = 100_000;
 /// A `dev` shard, whose short log makes checkpoints frequent.
-const LAYOUT: Layout =
+pub(crate) const LAYOUT: Layout =
     Layout { wal_slots: 256, slot_sectors: 16, block_sectors: 16, blocks_max: 1 << 16, grid_step: 64 };
 
 /// What one turn has asked for. It is carried out after the turn, so that it is not counted.
@@ -129,6 +129,9 @@ fn counted(turn: &mut dyn FnMut()) {
 }
 
 pub(crate) struct Cluster {
+    layout: Layout,
+    /// How often a replica has been started.
+    starts: u8,
     hosts: Vec<Host>,
     outbox: Outbox,
     /// The number of queries that the edge has sent for read markers.
@@ -138,50 +141,74 @@ pub(crate) struct Cluster {
     /// What the recorded connections have received.
     pub(crate) received: Vec<u8>,
     pub(crate) is_counting: bool,
+    pub(crate) grid_bytes_read: usize,
 }
 
 impl Cluster {
-    pub(crate) fn new(timeouts: EdgeTimeouts) -> Self {
+    pub(crate) fn new(layout: Layout, timeouts: EdgeTimeouts) -> Self {
         let now = Now { mono: Instant(1_000_000_000), wall: UnixNanos(1_700_000_000_000_000_000) };
         let outbox = Outbox { now, frames: Vec::new(), disk_ops: Vec::new(), output: Vec::new() };
         let mut cluster = Self {
+            layout,
+            starts: 0,
             hosts: Vec::new(),
             outbox,
             marker_queries: 0,
             recorded: Vec::new(),
             received: Vec::new(),
             is_counting: false,
+            grid_bytes_read: 0,
         };
-        let mut opened = Vec::new();
-        for replica in (0..REPLICAS).map(ReplicaId) {
-            cluster.add_replica(replica);
-            opened.push(take(&mut cluster.outbox.disk_ops));
-        }
-        for (host, ops) in cluster.hosts.iter_mut().zip(opened) {
-            ops.into_iter().for_each(|op| host.complete(op));
-        }
+        (0..REPLICAS).for_each(|replica| cluster.format(ReplicaId(replica)));
+        cluster.start_replicas();
         cluster.add_edge(timeouts);
         cluster.run_until(|it| it.edge().is_ready() && it.replicas().all(|replica| replica.release() >= 2));
         cluster
     }
 
-    fn add_replica(&mut self, replica: ReplicaId) {
-        let (cluster, shard, layout, limits) = (CLUSTER, SHARD, LAYOUT, Limits::dev());
-        let config =
-            ShardConfig { cluster, shard, replica, pipeline: 8, sessions: 64, window: 8, layout, limits };
-        let pool = Pool::lazy(&pool_classes(&config, 64));
-        let zone = Superblock::born(config, Members::first(REPLICAS as u8, 2).expect("a majority")).zone();
-        let (start, mut effects) = (StartOptions::with_seed([replica.0 as u8 + 1; 32]), Vec::new());
-        let replica = Replica::open(&zone, Chat::new(limits, &layout), pool, start, self.now(), &mut effects);
+    fn config(&self, replica: ReplicaId) -> ShardConfig {
+        ShardConfig {
+            cluster: CLUSTER,
+            shard: SHARD,
+            replica,
+            pipeline: 8,
+            sessions: 64,
+            window: 8,
+            layout: self.layout,
+            limits: Limits::dev(),
+        }
+    }
+
+    fn format(&mut self, replica: ReplicaId) {
+        let members = Members::first(REPLICAS as u8, 2).expect("a majority");
+        let zone = Superblock::born(self.config(replica), members).zone();
         // Memory that is never written is never mapped.
         let mut host = Host { node: Node::new(), disk: vec![0; 256 << 20], inbox: Vec::new() };
         host.bytes(0, zone.len()).copy_from_slice(&zone);
-        host.node.add_replica(FILE, replica.expect("a fresh file opens"), effects, &mut self.outbox);
         self.hosts.push(host);
     }
 
+    /// Starts the replicas from their disks, in place of any that are running.
+    pub(crate) fn start_replicas(&mut self) {
+        for at in 0..REPLICAS {
+            let config = self.config(ReplicaId(at));
+            let pool = Pool::lazy(&pool_classes(&config, 64));
+            let chat = Chat::new(config.limits, &config.layout);
+            self.starts += 1;
+            let start = StartOptions::with_seed([self.starts; 32]);
+
+            let host = &mut self.hosts[usize::from(at)];
+            let mut effects = Vec::new();
+            let zone = &host.disk[..SUPERBLOCK_ZONE];
+            let replica = Replica::open(zone, chat, pool, start, self.outbox.now, &mut effects);
+            host.node = Node::new();
+            host.node.add_replica(FILE, replica.expect("the file opens"), effects, &mut self.outbox);
+            self.outbox.disk_ops.drain(..).for_each(|op| host.complete(op));
+        }
+    }
+
     fn add_edge(&mut self, timeouts: EdgeTimeouts) {
-        let limits = EdgeLimits::for_shard(LAYOUT.entry_max(), 8);
+        let limits = EdgeLimits::for_shard(self.layout.entry_max(), 8);
         let config = EdgeConfig {
             cluster: CLUSTER,
             edge: EdgeId(1),
@@ -239,6 +266,15 @@ impl Cluster {
         panic!("the workload is stuck");
     }
 
+    /// Runs until the recorded connections have received `marker` this many `times`, and no error.
+    pub(crate) fn run_until_received(&mut self, marker: &str, times: usize) {
+        self.run_until(|cluster| {
+            let replies = String::from_utf8_lossy(&cluster.received);
+            assert!(!replies.contains(r#""error""#), "{replies}");
+            replies.matches(marker).count() == times
+        });
+    }
+
     fn turn(&mut self, at: usize, mut events: Vec<NodeEvent<'_>>) {
         let mut turn = || self.hosts[at].node.turn(&mut self.outbox, events.drain(..));
         if self.is_counting {
@@ -247,6 +283,11 @@ impl Cluster {
             turn();
         }
         for op in self.outbox.disk_ops.drain(..) {
+            if let DiskOp::Read { offset, into, .. } = &op
+                && *offset >= self.layout.grid().offset
+            {
+                self.grid_bytes_read += into.len();
+            }
             self.hosts[at].complete(op);
         }
         for (from, to, frame) in self.outbox.frames.drain(..) {

@@ -1,15 +1,17 @@
 //! The fixed workloads whose instructions `cargo xtask gate` counts. The same build always does the same work.
 //!
 //! It prints the processor features that libraries choose their code by, and then each workload's name as it ends.
+//! With the argument `disk`, it prints the bytes that cold pages read instead.
 
 mod application;
 mod bystander;
 mod cluster;
+mod cold;
 
 use std::hint::black_box;
 use std::ops::Range;
 
-use cluster::Cluster;
+use cluster::{Cluster, LAYOUT};
 use tigerchat_core::edge::EdgeTimeouts;
 use tigerchat_core::io::{EdgeEvent, Transport};
 use tigerchat_core::types::ConnectionId;
@@ -64,11 +66,7 @@ impl Workloads {
             .iter()
             .map(|it| EdgeEvent::Frame { connection: it.connection, bytes: it.command.as_bytes() });
         self.cluster.send(frames);
-        self.cluster.run_until(|cluster| {
-            let replies = String::from_utf8_lossy(&cluster.received);
-            assert!(!replies.contains(r#""error""#), "{replies}");
-            replies.matches(marker).count() as u64 == times
-        });
+        self.cluster.run_until_received(marker, times as usize);
     }
 
     fn publish(&mut self, rooms: Range<u64>, batches: &[(u64, u64)]) {
@@ -128,8 +126,15 @@ fn features() -> Vec<&'static str> {
 }
 
 fn main() {
+    if std::env::args().nth(1).is_some_and(|argument| argument == "disk") {
+        let mut scattered = cold::Scattered::new();
+        println!("cold page: {}", scattered.read_cold(&cold::ROOM));
+        println!("cold thread: {}", scattered.read_cold(&cold::THREAD));
+        return;
+    }
+
     println!("{}", features().join(" "));
-    let mut it = Workloads { cluster: Cluster::new(EdgeTimeouts::default()), published: 0 };
+    let mut it = Workloads { cluster: Cluster::new(LAYOUT, EdgeTimeouts::default()), published: 0 };
     it.connect(0..1, "ada");
     let open = |room| format!(r#"{{"id":{},"room_open":{{"room":"room-{room}"}}}}"#, room + 1);
     it.ask(&(0..=ROOMS).map(open).collect::<Vec<_>>(), r#""room_open""#, ROOMS + 1);
@@ -153,6 +158,6 @@ fn main() {
 
     it.count_application();
 
-    it.cluster = Cluster::new(EdgeTimeouts::recommended());
+    it.cluster = Cluster::new(LAYOUT, EdgeTimeouts::recommended());
     it.count_bystander();
 }

@@ -1,6 +1,7 @@
 //! Tests of a replica's use of its data file.
 
 mod checkpoints;
+mod cold_pages;
 pub(crate) mod disk_faults;
 mod divergence;
 mod erase;
