@@ -21,6 +21,7 @@ use core::cell::Cell;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::author_heap::{AuthorAge, AuthorHeap};
 use super::keys_ahead::{AHEAD, KeysAhead};
 use super::{CONTENT, Counters, Hash, Index, KeyRow, KeyScope, NAMED, NO_ENTRY, Row as _, Slots, put_at};
 use crate::chat::ids::MessageId;
@@ -83,8 +84,6 @@ struct Author {
     last: u32,
     /// Root (oldest key) of the heap of out-of-order keys.
     root: u32,
-    /// Position in the heap of authors.
-    place: u32,
 }
 
 /// A key without a time that had to leave the table.
@@ -104,8 +103,8 @@ pub(crate) struct Dedup {
     authors: Vec<Author>,
     author_slots: Slots,
     author_index: Index,
-    /// A binary heap of authors by their oldest key. With a copy of its time, sifting reads little else.
-    by_age: Vec<(u64, u32)>,
+    /// The authors who have keys.
+    by_age: AuthorHeap,
     ahead: KeysAhead,
     /// Keys of any author older than this are rejected. Unix milliseconds.
     horizon: u64,
@@ -128,7 +127,7 @@ impl Dedup {
             authors: Vec::with_capacity(entries),
             author_slots: Slots::new(limits.keys),
             author_index: Index::new(limits.keys),
-            by_age: Vec::with_capacity(entries),
+            by_age: AuthorHeap::with_capacity(entries),
             ahead: KeysAhead::default(),
             horizon: 0,
             frozen_until: 0,
@@ -207,7 +206,7 @@ impl Dedup {
 
     fn has_space(&self, author: Option<u32>, made: u64, now: u64) -> Result<(), ErrorCode> {
         let has_share = author.is_some_and(|author| self.authors[author as usize].keys >= self.share);
-        let leaves = || self.credible(self.used[self.oldest(self.by_age[0].1) as usize].unix_ms());
+        let leaves = || self.credible(self.used[self.oldest(self.by_age.oldest()) as usize].unix_ms());
         let is_full = self.len() == self.limit;
         let must_wait =
             is_full && if has_share { self.credible(made) > now + AHEAD } else { leaves() >= now };
@@ -252,13 +251,21 @@ impl Dedup {
         self.index.prefetch(self.hash(tag, author, &key.0));
     }
 
-    /// Prefetches the index cell of the key that this author's next publish would evict.
-    fn prefetch_eviction(&self, author: u32) {
+    /// Prefetches what the eviction for this author's next publish would touch.
+    fn prefetch_eviction(&self, forest: &Forest, author: u32) {
         let has_share = self.authors[author as usize].keys >= self.share;
         if has_share || self.len() == self.limit {
-            let victim = if has_share { author } else { self.by_age[0].1 };
+            let victim = if has_share { author } else { self.by_age.oldest() };
             let slot = self.oldest(victim) as usize;
             self.index.prefetch(self.hash(self.links[slot].tag, victim, &self.used[slot].key));
+            prefetch(KeyRow::at(forest, slot as u32));
+
+            let next = self.links[slot].left;
+            if next != NONE {
+                prefetch(&self.links[next as usize]);
+                prefetch(&self.used[next as usize]);
+            }
+            self.by_age.successors().for_each(|author| prefetch(&self.authors[author as usize]));
         }
     }
 
@@ -272,6 +279,11 @@ impl Dedup {
         mut used: KeyRow,
     ) {
         let author = self.author(tenant, name);
+        if let Some(newest) = author.and_then(|it| self.links.get(self.authors[it as usize].last as usize)) {
+            // The new key is linked to it after the eviction.
+            prefetch(newest);
+        }
+
         let over_share = author.filter(|author| self.authors[*author as usize].keys >= self.share);
         let slot = if let Some(author) = over_share {
             let (slot, unix_ms) = self.remove_oldest(author);
@@ -279,7 +291,7 @@ impl Dedup {
             self.write_author(forest, author);
             slot
         } else if self.len() == self.limit {
-            let author = self.by_age[0].1;
+            let author = self.by_age.oldest();
             let (slot, unix_ms) = self.remove_oldest(author);
             self.horizon = self.horizon.max(unix_ms + 1);
             if self.authors[author as usize].keys == 0 {
@@ -308,7 +320,7 @@ impl Dedup {
         used.put(forest, slot);
         self.links[slot as usize] = Links::unlinked(self.eviction_time(&used), tag);
         self.attach(slot);
-        self.prefetch_eviction(author);
+        self.prefetch_eviction(forest, author);
     }
 
     /// Clears the salt and digest of an erased message, because together they could confirm a guess of its
@@ -402,7 +414,7 @@ impl Dedup {
             let entry = &mut self.authors[author as usize];
             entry.first = first;
             entry.last = of_author.last().map_or(first, |newest| newest.3);
-            self.update_author_heap(author);
+            self.by_age.insert(self.age_of(author));
         }
 
         self.authors().all(|(_, author)| author.keys > 0)
@@ -428,7 +440,7 @@ impl Dedup {
         let first = NONE;
         let last = NONE;
         let root = NONE;
-        let author = Author { tenant, name, horizon, keys: 0, first, last, root, place: NONE };
+        let author = Author { tenant, name, horizon, keys: 0, first, last, root };
         put_at(&mut self.authors, slot, author);
     }
 
@@ -445,27 +457,24 @@ impl Dedup {
         self.authors[author as usize].keys += 1;
         self.ahead.count(self.authors[author as usize].tenant, &used, 1);
 
-        let Author { last, root, .. } = self.authors[author as usize];
+        let Author { keys, last, root, .. } = self.authors[author as usize];
         if last == NONE {
             self.authors[author as usize].first = slot;
             self.authors[author as usize].last = slot;
         } else if self.links[last as usize].unix_ms <= self.links[slot as usize].unix_ms {
             self.links[last as usize].left = slot;
             self.authors[author as usize].last = slot;
+            // The author's oldest key is unchanged.
+            return;
         } else {
             self.authors[author as usize].root = self.merge(root, slot).0;
         }
 
-        self.update_author_heap(author);
-    }
-
-    /// Inserts an author into the heap of authors, or updates their position.
-    fn update_author_heap(&mut self, author: u32) {
-        if self.authors[author as usize].place == NONE {
-            self.authors[author as usize].place = self.by_age.len() as u32;
-            self.by_age.push((0, author));
+        if keys == 1 {
+            self.by_age.insert(self.age_of(author));
+        } else {
+            self.by_age.update(self.age_of(author));
         }
-        self.sift(author);
     }
 
     /// Removes the oldest key of an author. Returns its slot and time.
@@ -492,9 +501,9 @@ impl Dedup {
         self.ahead.count(entry.tenant, &used, -1);
 
         if entry.keys > 0 {
-            self.sift(author);
+            self.by_age.update(self.age_of(author));
         } else {
-            self.remove_from_author_heap(author);
+            self.by_age.remove(author);
         }
 
         (slot, self.credible(used.unix_ms()))
@@ -536,54 +545,16 @@ impl Dedup {
         (older, links.rank())
     }
 
-    /// Sifts an author up or down the heap of authors after their oldest key changed.
-    fn sift(&mut self, author: u32) {
-        let mut at = self.authors[author as usize].place as usize;
-        let author = (self.links[self.oldest(author) as usize].unix_ms, author);
-        while at > 0 && self.is_older_author(author, self.by_age[(at - 1) / 2]) {
-            self.set_place(at, self.by_age[(at - 1) / 2]);
-            at = (at - 1) / 2;
-        }
-
-        loop {
-            let children = [2 * at + 1, 2 * at + 2].into_iter().filter(|child| *child < self.by_age.len());
-            let oldest = children.reduce(|left, right| {
-                if self.is_older_author(self.by_age[right], self.by_age[left]) { right } else { left }
-            });
-            let Some(child) = oldest.filter(|child| self.is_older_author(self.by_age[*child], author)) else {
-                break;
-            };
-            self.set_place(at, self.by_age[child]);
-            at = child;
-        }
-
-        self.set_place(at, author);
-    }
-
-    fn remove_from_author_heap(&mut self, author: u32) {
-        let at = self.authors[author as usize].place as usize;
-        self.authors[author as usize].place = NONE;
-        self.by_age.swap_remove(at);
-        if let Some((_, moved)) = self.by_age.get(at).copied() {
-            self.authors[moved as usize].place = at as u32;
-            self.sift(moved);
-        }
-    }
-
-    fn set_place(&mut self, at: usize, element: (u64, u32)) {
-        let (unix_ms, author) = element;
-        self.by_age[at] = (unix_ms, author);
-        self.authors[author as usize].place = at as u32;
-    }
-
     /// The oldest key of an author who has at least one.
     fn oldest(&self, author: u32) -> u32 {
         let Author { first, root, .. } = self.authors[author as usize];
         if first == NONE || root != NONE && self.is_older(root, first) { root } else { first }
     }
 
-    fn is_older_author(&self, a: (u64, u32), b: (u64, u32)) -> bool {
-        a.0 < b.0 || a.0 == b.0 && self.is_older(self.oldest(a.1), self.oldest(b.1))
+    fn age_of(&self, author: u32) -> AuthorAge {
+        let slot = self.oldest(author) as usize;
+        let (op, index) = self.used[slot].order();
+        AuthorAge { unix_ms: self.links[slot].unix_ms, op, index, author }
     }
 
     fn hash(&self, tag: u32, author: u32, key: &[u8; 16]) -> u32 {

@@ -7,6 +7,7 @@
 //! All tables count in [positions](super::ids).
 
 mod annotations;
+mod author_heap;
 mod changes;
 mod counters;
 mod cuts;
