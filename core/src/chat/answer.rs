@@ -8,10 +8,13 @@ use crate::errors::ErrorCode;
 use crate::machine::PutAnswer;
 use crate::pool::Full;
 use crate::wire::chat::{ANSWER_HEAD, AnswerHead};
+use crate::wire::codec::Put;
 use crate::wire::global::Entry;
 
 /// The offset of the epoch in a head.
 pub(super) const EPOCH_AT: usize = 4;
+/// Enough bytes for the event of a typical message.
+const BUFFERED_MAX: usize = 512;
 
 /// An answer under construction: a head followed by items.
 pub(super) struct Page<'a> {
@@ -45,8 +48,8 @@ impl Page<'_> {
     pub(super) fn put_event(&mut self, event: &Entry<'_>) -> bool {
         let fits = self.answer.remaining() >= event.size();
         if fits {
-            let mut out: &mut dyn PutAnswer = &mut *self.answer;
-            event.encode(&mut out).expect("it fits");
+            let mut out = Buffered::new(&mut *self.answer);
+            event.encode(&mut out).and_then(|()| out.flush()).expect("it fits");
             self.count += 1;
         }
         fits
@@ -82,6 +85,42 @@ impl Page<'_> {
     }
 }
 
+/// A writer that joins short writes. Each write to a pooled buffer takes an atomic operation.
+struct Buffered<'a> {
+    answer: &'a mut dyn PutAnswer,
+    bytes: [u8; BUFFERED_MAX],
+    len: usize,
+}
+
+impl<'a> Buffered<'a> {
+    fn new(answer: &'a mut dyn PutAnswer) -> Self {
+        Self { answer, bytes: [0; BUFFERED_MAX], len: 0 }
+    }
+
+    fn flush(&mut self) -> Result<(), Full> {
+        let len = core::mem::take(&mut self.len);
+        self.answer.put(&self.bytes[..len])
+    }
+
+    #[cold]
+    fn put_unbuffered(&mut self, bytes: &[u8]) -> Result<(), Full> {
+        self.flush()?;
+        self.answer.put(bytes)
+    }
+}
+
+impl Put for Buffered<'_> {
+    #[inline(always)]
+    fn put(&mut self, bytes: &[u8]) -> Result<(), Full> {
+        let Some(space) = self.bytes[self.len..].get_mut(..bytes.len()) else {
+            return self.put_unbuffered(bytes);
+        };
+        space.copy_from_slice(bytes);
+        self.len += bytes.len();
+        Ok(())
+    }
+}
+
 pub(super) fn refuse(chat: &Chat, error: ErrorCode, room: Option<RoomId>, answer: &mut dyn PutAnswer) {
     if let Some(page) = begin(chat, Some(error), room, answer) {
         page.finish(false);
@@ -113,4 +152,21 @@ pub(super) fn begin<'a>(
     let mut out: &mut dyn PutAnswer = &mut *answer;
     head.encode(&mut out).expect("it fits");
     Some(Page { answer, start, count: 0 })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffered_writes_of_any_size_keep_their_order() {
+        for size in 0..=2 * BUFFERED_MAX {
+            let parts: [&[u8]; 3] = [b"before", &[7; 2 * BUFFERED_MAX][..size], b"after"];
+            let mut answer = Vec::<u8>::new();
+            let mut out = Buffered::new(&mut answer);
+            parts.iter().for_each(|part| out.put(part).unwrap());
+            out.flush().unwrap();
+            assert_eq!(answer, parts.concat());
+        }
+    }
 }
