@@ -1,4 +1,4 @@
-//! Cache prefetching for the next commands of an entry.
+//! Cache prefetching for the next commands of an entry, and for queries.
 //!
 //! Invariant: prefetching affects only timing. It changes no state, and a wrong guess only wastes a load.
 //!
@@ -12,6 +12,7 @@
 //! ```
 
 use super::Chat;
+use super::ids::RoomId;
 use super::rows::Tag;
 use super::tables::{self, BytesRow, Row as _, number};
 use crate::prefetch::prefetch;
@@ -22,6 +23,12 @@ use crate::wire::rooms::{Action, Guarded};
 pub(super) const AHEAD: usize = 16;
 
 impl Chat {
+    /// Prefetches what a query reads of a room before it turns to the runs.
+    pub(super) fn prefetch_for_query(&self, id: RoomId) {
+        tables::prefetch_room(&self.forest, id, &self.limits);
+        self.forest.prefetch_for_read(number(&self.forest, id));
+    }
+
     /// Prefetches what the [fetch](super::fetch) of these commands will touch: their rooms, and their users' rows.
     pub(super) fn look_ahead_of_fetch(&self, commands: &[Option<Guarded<'_>>; AHEAD]) {
         let subjects = || commands.iter().flatten().map(|command| command.command.action.subject());

@@ -246,6 +246,10 @@ fn readable(
     let missing = || chat.hidden_room(tenant, room, asker.is_some() && !is_admin);
     let id =
         chat.check_owned(tenant, room).and(chat.rooms.find(&chat.forest, tenant, room).ok_or_else(missing));
+    if let Ok(id) = id {
+        chat.prefetch_for_query(id);
+    }
+
     let mut source = Source::new(blocks);
     let id = id.and_then(|id| chat.reader_in(&mut source, id, user, is_admin).map(|_| id).map_err(known));
 

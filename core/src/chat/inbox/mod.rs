@@ -10,21 +10,26 @@ use super::answer::Page;
 use super::history::budget::{BLOCKS_MAX, Needed};
 use super::ids::{Person, Position, RoomId};
 use super::messages::annotated::Annotated;
+use super::rows::members::Member;
 use super::rows::messages::Summary;
 use super::tables::records::{self, RoomFields};
 use super::tables::{self, HAS_PARTS};
 use super::{Chat, NEVER_FULL, history, matches_pattern};
 use crate::machine::Unanswered;
 use crate::pool::Full;
+use crate::prefetch::prefetch;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::chat::KIND_MESSAGE;
 use crate::wire::codec::Put as _;
+use crate::wire::people::Personal;
 use crate::wire::rooms::{InboxItem, Membership, RoomKind};
 
 /// Sixteen users, and the one who opened their room.
 const DIRECT_USERS_MAX: usize = 17;
+/// Maximum number of rooms whose rows and names are loaded into the CPU cache together.
+const PREFETCHED_ROOMS: usize = 256;
 /// One block for a room's last message, and one for its edit.
 const BLOCKS_PER_ROOM: usize = 2;
 /// Enough bytes for a typical room in an answer.
@@ -73,6 +78,8 @@ pub(super) fn answer(
     let mut totals = [0_u64; 2];
     let mut source = Source::new(blocks);
     let all = chat.rooms_of(&mut source, Person { tenant, user }, RoomId(0), usize::MAX);
+    prefetch_rooms(chat, &all[..all.len().min(PREFETCHED_ROOMS)]);
+
     let own = chat.personal_rooms(&mut source, Person { tenant, user }, RoomId(0));
     let personal = |source: &mut Source<'_>, id: RoomId, state: &Membership| {
         own.binary_search(&id).ok().map(|_| chat.shown_personal(source, id, user, state))
@@ -113,13 +120,8 @@ pub(super) fn answer(
         let id = all[at].0;
         let last = if chat.withholds(id) { None } else { last_of(chat, &mut source, id) };
         let state = chat.membership(id, Some(&all[at].1));
-        let mut rest = Vec::new();
-        if patterns.is_some() {
-            rest.reserve(REST_BYTES);
-            put_users(chat, &mut source, id, &mut rest).expect(NEVER_FULL);
-            personal(&mut source, id, &state).unwrap_or_default().encode(&mut rest).expect(NEVER_FULL);
-            rest.push(chat.details(id).is_encrypted().into());
-        }
+        let personal = patterns.map(|_| personal(&mut source, id, &state).unwrap_or_default());
+        let rest = personal.map(|personal| rest_of(chat, &mut source, id, &personal)).unwrap_or_default();
 
         let room = ShownRoom { id, time, state, last, rest };
         if counts_blocks {
@@ -140,6 +142,21 @@ pub(super) fn answer(
     let more = (page.count as usize) < rooms.len();
     page.finish_both(more, patterns.is_some());
     Ok(())
+}
+
+/// Lets the rooms' cache misses overlap: first those of their rows, which then locate their names.
+fn prefetch_rooms(chat: &Chat, rooms: &[(RoomId, Member)]) {
+    rooms.iter().for_each(|(id, _)| chat.prefetch_for_query(*id));
+    rooms.iter().filter_map(|(id, _)| tables::room_name_bytes(&chat.forest, *id)).for_each(prefetch);
+}
+
+/// Encodes [`ShownRoom::rest`].
+fn rest_of(chat: &Chat, source: &mut Source<'_>, id: RoomId, personal: &Personal) -> Vec<u8> {
+    let mut rest = Vec::with_capacity(REST_BYTES);
+    put_users(chat, source, id, &mut rest).expect(NEVER_FULL);
+    personal.encode(&mut rest).expect(NEVER_FULL);
+    rest.push(chat.details(id).is_encrypted().into());
+    rest
 }
 
 /// Appends rooms with their last messages, as many as fit.

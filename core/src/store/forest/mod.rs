@@ -274,6 +274,12 @@ impl Forest {
         self.active.prefetch_room(room);
     }
 
+    /// Prefetches the room's cut, and its list ends in both memtables.
+    pub(crate) fn prefetch_for_read(&self, room: u32) {
+        prefetch(self.pages.slot(CUTS, room));
+        self.view().memory.iter().for_each(|table| table.prefetch_ends(room));
+    }
+
     /// Prefetches the room's newest message. Call it some time after [`Self::prefetch_room`].
     pub fn prefetch_newest(&self, room: u32) {
         self.active.prefetch_newest(room);

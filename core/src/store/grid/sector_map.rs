@@ -11,6 +11,7 @@ use core::cmp::Ordering;
 use core::ops::Range;
 
 use super::GridShape;
+use crate::prefetch::prefetch;
 use crate::store::layout::PAYLOAD;
 use crate::wire::codec::{Malformed, Reader};
 
@@ -55,6 +56,7 @@ impl SectorMap {
         from: &[u8],
         compare_to_last: &dyn Fn(&[u8]) -> Ordering,
     ) -> Option<Range<usize>> {
+        prefetch(&*self.0);
         let mut fields = Reader::new(&self.0);
         let mut found = decode_range(&mut fields).ok()?;
 

@@ -188,6 +188,11 @@ impl Memtable {
         self.arena.prefetch_next(room, RECORD);
     }
 
+    /// Prefetches the room's list ends, if the table has grown to this room.
+    pub(crate) fn prefetch_ends(&self, room: u32) {
+        self.rooms.get(room as usize).into_iter().for_each(prefetch);
+    }
+
     /// Prefetches the room's newest message, to which the next one will be linked.
     pub fn prefetch_newest(&self, room: u32) {
         self.arena.prefetch(self.rooms[room as usize].1 as usize, LINK + RECORD_HEAD);

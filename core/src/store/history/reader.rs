@@ -18,9 +18,11 @@ use super::memtable::Memtable;
 use super::record::{Record, State};
 use super::run::Records;
 use super::tree::{Segment, Tree};
+use crate::prefetch::prefetch;
 use crate::store::grid::GridShape;
 use crate::store::grid::block::{self, Block, BlockRef, Kind};
 use crate::store::grid::cache::Cache;
+use crate::store::layout::PAYLOAD;
 use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;
 
@@ -113,7 +115,10 @@ fn records_in<'a>(
 ) -> Result<Option<Records<'a>>, Malformed> {
     let Extent { reference, bytes } = extent;
     if let Some(bytes) = bytes {
-        return Ok(blocks.get_part(reference, bytes.clone()).map(Records::new));
+        let Some(part) = blocks.get_part(reference, bytes.clone()) else { return Ok(None) };
+        // Each record's header locates the next, so the search for `from` would wait for one cache miss after another.
+        prefetch(&part[..part.len().min(PAYLOAD)]);
+        return Ok(Some(Records::new(part)));
     }
 
     let offset = blocks.offset_before(reference, from);

@@ -14,6 +14,7 @@ use super::Key;
 use super::extent::{self, Extent};
 use super::record::{RECORD_HEAD, Record};
 use super::rest::Rest;
+use crate::prefetch::prefetch;
 use crate::store::grid::block::{BLOCK_HEADER, BLOCK_REF, BlockRef, Kind};
 use crate::store::grid::sector_map::SectorMap;
 use crate::store::grid::writer::Writer;
@@ -35,6 +36,8 @@ pub struct Entry {
 pub const ENTRY: usize = BLOCK_REF + 4 + 8 + 8 + 4 + 4;
 /// Bytes per room that starts in a block.
 const START: usize = 4 + 8;
+/// The entries on each side of a predicted block that are searched first.
+const NEAR: usize = 2;
 
 /// A reference to an index block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,8 +123,26 @@ impl Run {
 
     /// The part with the keys in `from..=to` of the block that holds `key`.
     pub(super) fn extent_around(&self, key: Key, from: Key, to: Key) -> Option<Extent> {
-        let at = self.entries.partition_point(|entry| entry.first <= key).checked_sub(1)?;
+        let at = self.entries_through(key).checked_sub(1)?;
         Some(self.extent(at, from, to))
+    }
+
+    /// The number of blocks that start at or before `key`.
+    ///
+    /// Most steps of a binary search miss the CPU cache, one after another. If the rooms have similar sizes, the room's
+    /// position among them predicts the block, and the entries around that block can be loaded together.
+    fn entries_through(&self, key: Key) -> usize {
+        let entries = &self.entries[..];
+        let has_begun = |entry: &Entry| entry.first <= key;
+        let room_at = find_room(&self.rooms, key.room).unwrap_or(0);
+        let guess = (room_at as u64 * entries.len() as u64 / self.rooms.len().max(1) as u64) as usize;
+
+        let near = guess.saturating_sub(NEAR)..entries.len().min(guess + NEAR + 1);
+        prefetch(&entries[near.clone()]);
+        prefetch(self.maps.get(near.clone()).unwrap_or_default());
+
+        let at = near.start + entries[near.clone()].partition_point(has_begun);
+        if at > near.start && at < near.end { at } else { entries.partition_point(has_begun) }
     }
 
     fn extent(&self, at: usize, from: Key, to: Key) -> Extent {
@@ -619,6 +640,7 @@ mod tests {
                 let records: Vec<_> = Records::new(block.body).map(|record| record.key()).collect();
                 prop_assert_eq!(records.len(), entry.records as usize);
                 for key in &records {
+                    prop_assert_eq!(&run.entries[run.entries_through(*key) - 1], entry);
                     prop_assert_eq!(run.find(*key).map(|found| found.first), Some(entry.first));
                     if let Some(bytes) = run.extent_around(*key, *key, *key).unwrap().bytes {
                         let part = &disk[&entry.reference.address][bytes];
