@@ -169,10 +169,10 @@ fn restore_keys(chat: &mut Chat) -> Result<(), Malformed> {
         }
         let name = id.map_or("", |id| tables::room_name(&chat.forest, id));
         let tag = if used.has(tables::NAMED) { used.tag.get() } else { tables::name_tag(name) };
-        require(chat.dedup.restore_used(used, tag, id.map(|id| chat.key_scope(id))))?;
+        require(chat.dedup.restore_used(&chat.forest, used, tag, id.map(|id| chat.key_scope(id))))?;
     }
 
-    require(chat.dedup.finish_restore())
+    require(chat.dedup.finish_restore(&chat.forest))
 }
 
 fn restore_presence(chat: &mut Chat) -> Result<(), Malformed> {

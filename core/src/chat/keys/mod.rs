@@ -61,15 +61,16 @@ impl Chat {
     /// a deleted room is refused where it would otherwise be executed.
     pub(super) fn first_result(&self, turn: Turn, id: Option<RoomId>, publish: &Publish<'_>) -> Option<Done> {
         let room = id.map(|id| self.key_scope(id));
+        let tag = name_tag(publish.room);
         let evicted;
-        let found =
-            match self.dedup.find(name_tag(publish.room), room, publish.tenant, publish.user, publish.key) {
-                None if publish.key.is_opaque() && self.has_rows() => {
-                    evicted = self.evicted(&mut Source::fetched(), publish)?;
-                    if room.is_some_and(|room| evicted.is_of(room)) { Ok(&evicted) } else { Err(&evicted) }
-                }
-                found => found?,
-            };
+        let found = match self.dedup.find(&self.forest, tag, room, publish.tenant, publish.user, publish.key)
+        {
+            None if publish.key.is_opaque() && self.has_rows() => {
+                evicted = self.evicted(&mut Source::fetched(), publish)?;
+                if room.is_some_and(|room| evicted.is_of(room)) { Ok(&evicted) } else { Err(&evicted) }
+            }
+            found => found?,
+        };
 
         let conflict = |epoch| Outcome { epoch, ..turn.refused(ErrorCode::KeyConflict) };
         Some(match (found, room) {
@@ -154,7 +155,7 @@ impl Chat {
         let now = turn.now / 1_000_000;
         let made = publish.key.unix_ms();
         if publish.key.is_opaque() && turn.rules.opaque_keys {
-            return self.dedup.admit_opaque(publish.tenant, publish.user, now);
+            return self.dedup.admit_opaque(&self.forest, publish.tenant, publish.user, now);
         }
         if made < now.saturating_sub(self.limits.key_horizon_ms) {
             return Err(ErrorCode::KeyTooOld);
@@ -169,7 +170,7 @@ impl Chat {
             self.dedup.admit_ahead(publish.tenant, made, turn.time / 1_000_000)?;
         }
 
-        self.dedup.admit(publish.tenant, publish.user, made, now)
+        self.dedup.admit(&self.forest, publish.tenant, publish.user, made, now)
     }
 
     pub(super) fn date_keys(&mut self) {

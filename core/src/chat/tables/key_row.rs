@@ -33,7 +33,7 @@ pub(crate) struct KeyScope {
     pub(crate) epoch: u64,
 }
 
-/// A key and its first result. The layout is the same in memory and in the table row.
+/// A key and its first result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct KeyRow {
@@ -86,11 +86,6 @@ impl KeyRow {
     pub(super) fn unix_ms(&self) -> u64 {
         let key = Key(self.key);
         if key.is_opaque() { self.time.get() / 1_000_000 } else { key.unix_ms() }
-    }
-
-    /// Position of the key's first use in the log: the op and the index within it.
-    pub(super) fn order(&self) -> (u64, u32) {
-        (self.op.get(), self.index.get())
     }
 }
 

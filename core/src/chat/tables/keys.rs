@@ -13,7 +13,8 @@
 //! Keys with frozen timestamps are evicted in order of use. One that is dated by the wrong time
 //! moves no horizon, which would refuse all correct keys, so like a key without a time it counts only while remembered.
 //!
-//! Keys, authors and the horizon are written through to the forest. Heaps and indexes are rebuilt on restore.
+//! A key's row exists only in the forest. Authors and the horizon are written through to it. Heaps and indexes are
+//! rebuilt on restore.
 
 use alloc::vec::Vec;
 use core::cell::Cell;
@@ -46,11 +47,17 @@ pub(crate) struct AuthorRow {
 const NONE: u32 = u32::MAX;
 
 /// A key's node in its author's list (`left` is the next node) or leftist heap. It holds a copy of the
-/// timestamp so that a heap walk touches one cache line per node.
+/// key's age, so that ordering keys reads no row.
 #[derive(Clone, Copy)]
 struct Links {
     /// See [`Dedup::eviction_time`].
     unix_ms: u64,
+    /// The op of the key's first use.
+    op: u64,
+    /// The index of that use within the op.
+    index: u32,
+    /// The key's hash in the index.
+    hash: u32,
     /// The tag of its room's name, by which it is indexed.
     tag: u32,
     left: u32,
@@ -61,8 +68,9 @@ struct Links {
 }
 
 impl Links {
-    fn unlinked(unix_ms: u64, tag: u32) -> Self {
-        Self { unix_ms, tag, left: NONE, right: NONE, left_rank: 0, right_rank: 0 }
+    /// The order of eviction.
+    fn age(&self) -> (u64, u64, u32) {
+        (self.unix_ms, self.op, self.index)
     }
 
     /// Length of this node's right spine.
@@ -97,7 +105,7 @@ pub(crate) struct Evicted {
 pub(crate) struct Dedup {
     /// Set by an insertion, for its caller to take.
     pub(crate) evicted: Option<Evicted>,
-    used: Vec<KeyRow>,
+    /// One for each key, by the slot of its row.
     links: Vec<Links>,
     index: Index,
     authors: Vec<Author>,
@@ -121,7 +129,6 @@ impl Dedup {
         let entries = limits.keys as usize;
         Self {
             evicted: None,
-            used: Vec::with_capacity(entries),
             links: Vec::with_capacity(entries),
             index: Index::new(limits.keys),
             authors: Vec::with_capacity(entries),
@@ -139,7 +146,7 @@ impl Dedup {
     }
 
     pub(crate) fn len(&self) -> u32 {
-        self.used.len() as u32
+        self.links.len() as u32
     }
 
     /// Keys of any author older than this are rejected. Unix milliseconds.
@@ -160,6 +167,21 @@ impl Dedup {
     /// What keys are evicted by, before their order of use.
     fn eviction_time(&self, used: &KeyRow) -> u64 {
         if used.time.get() < self.frozen_until { 0 } else { used.unix_ms() }
+    }
+
+    /// The node of a key that is in no list or heap yet.
+    fn unlinked(&self, used: &KeyRow, tag: u32) -> Links {
+        Links {
+            unix_ms: self.eviction_time(used),
+            op: used.op.get(),
+            index: used.index.get(),
+            hash: self.hash(tag, used.author(), &used.key),
+            tag,
+            left: NONE,
+            right: NONE,
+            left_rank: 0,
+            right_rank: 0,
+        }
     }
 
     /// Admits keys from `now` on again. Earlier ones that were refused stay refused, because their clients may have
@@ -185,18 +207,31 @@ impl Dedup {
     /// `Overloaded` instead. An author who has used up their share advances only their own horizon and is
     /// admitted, unless the key is more than [`AHEAD`] in the future: a few such authors could otherwise keep
     /// the table full of future keys and block all others.
-    pub(crate) fn admit(&self, tenant: TenantId, name: &str, made: u64, now: u64) -> Result<(), ErrorCode> {
+    pub(crate) fn admit(
+        &self,
+        forest: &Forest,
+        tenant: TenantId,
+        name: &str,
+        made: u64,
+        now: u64,
+    ) -> Result<(), ErrorCode> {
         let author = self.author(tenant, name);
         let own = author.map_or(0, |author| self.authors[author as usize].horizon);
         if made < own.max(self.horizon) {
             return Err(ErrorCode::KeyTooOld);
         }
-        self.has_space(author, made, now)
+        self.has_space(forest, author, made, now)
     }
 
     /// Like [`Self::admit`] for a key without a time, to which no horizon applies.
-    pub(crate) fn admit_opaque(&self, tenant: TenantId, name: &str, now: u64) -> Result<(), ErrorCode> {
-        self.has_space(self.author(tenant, name), now, now)
+    pub(crate) fn admit_opaque(
+        &self,
+        forest: &Forest,
+        tenant: TenantId,
+        name: &str,
+        now: u64,
+    ) -> Result<(), ErrorCode> {
+        self.has_space(forest, self.author(tenant, name), now, now)
     }
 
     /// Checks the tenant's share of the keys that are ahead.
@@ -204,9 +239,9 @@ impl Dedup {
         if self.ahead.admits(tenant, made, now, self.limit) { Ok(()) } else { Err(ErrorCode::Overloaded) }
     }
 
-    fn has_space(&self, author: Option<u32>, made: u64, now: u64) -> Result<(), ErrorCode> {
+    fn has_space(&self, forest: &Forest, author: Option<u32>, made: u64, now: u64) -> Result<(), ErrorCode> {
         let has_share = author.is_some_and(|author| self.authors[author as usize].keys >= self.share);
-        let leaves = || self.credible(self.used[self.oldest(self.by_age.oldest()) as usize].unix_ms());
+        let leaves = || self.credible(KeyRow::at(forest, self.oldest(self.by_age.oldest())).unix_ms());
         let is_full = self.len() == self.limit;
         let must_wait =
             is_full && if has_share { self.credible(made) > now + AHEAD } else { leaves() >= now };
@@ -214,17 +249,18 @@ impl Dedup {
     }
 
     /// The row of this author's key for a room's name. It is `Err` if it belongs to no existing room.
-    pub(crate) fn find(
+    pub(crate) fn find<'a>(
         &self,
+        forest: &'a Forest,
         tag: u32,
         room: Option<KeyScope>,
         tenant: TenantId,
         name: &str,
         key: Key,
-    ) -> Option<Result<&KeyRow, &KeyRow>> {
+    ) -> Option<Result<&'a KeyRow, &'a KeyRow>> {
         let author = self.author(tenant, name)?;
         let former = Cell::new(NONE);
-        let current = self.find_slot(tag, author, key, |slot, used| {
+        let current = self.find_slot(forest, tag, author, key, |slot, used| {
             // The index has no fixed order, so the lowest slot counts if names collide.
             former.set(if used.has(NAMED) && used.tag.get() == tag {
                 slot.min(former.get())
@@ -234,7 +270,10 @@ impl Dedup {
             room.is_some_and(|room| used.is_of(room))
         });
 
-        current.map(|slot| Ok(&self.used[slot as usize])).or(self.used.get(former.get() as usize).map(Err))
+        match current {
+            Some(slot) => Some(Ok(KeyRow::at(forest, slot))),
+            None => (former.get() != NONE).then(|| Err(KeyRow::at(forest, former.get()))),
+        }
     }
 
     /// Prefetches the author's index cell and returns the author's hash.
@@ -257,13 +296,12 @@ impl Dedup {
         if has_share || self.len() == self.limit {
             let victim = if has_share { author } else { self.by_age.oldest() };
             let slot = self.oldest(victim) as usize;
-            self.index.prefetch(self.hash(self.links[slot].tag, victim, &self.used[slot].key));
+            self.index.prefetch(self.links[slot].hash);
             prefetch(KeyRow::at(forest, slot as u32));
 
             let next = self.links[slot].left;
             if next != NONE {
                 prefetch(&self.links[next as usize]);
-                prefetch(&self.used[next as usize]);
             }
             self.by_age.successors().for_each(|author| prefetch(&self.authors[author as usize]));
         }
@@ -286,13 +324,13 @@ impl Dedup {
 
         let over_share = author.filter(|author| self.authors[*author as usize].keys >= self.share);
         let slot = if let Some(author) = over_share {
-            let (slot, unix_ms) = self.remove_oldest(author);
+            let (slot, unix_ms) = self.remove_oldest(forest, author);
             self.authors[author as usize].horizon = self.authors[author as usize].horizon.max(unix_ms + 1);
             self.write_author(forest, author);
             slot
         } else if self.len() == self.limit {
             let author = self.by_age.oldest();
-            let (slot, unix_ms) = self.remove_oldest(author);
+            let (slot, unix_ms) = self.remove_oldest(forest, author);
             self.horizon = self.horizon.max(unix_ms + 1);
             if self.authors[author as usize].keys == 0 {
                 self.forget(author);
@@ -301,9 +339,7 @@ impl Dedup {
             Counters::at_mut(forest, 0).horizon.set(self.horizon);
             slot
         } else {
-            self.used.push(used);
-            self.links.push(Links::unlinked(self.eviction_time(&used), tag));
-            self.len() - 1
+            self.len()
         };
 
         // The eviction may have removed the author.
@@ -316,10 +352,8 @@ impl Dedup {
         });
 
         used.author.copy_from_slice(&author.to_le_bytes()[..3]);
-        self.used[slot as usize] = used;
-        used.put(forest, slot);
-        self.links[slot as usize] = Links::unlinked(self.eviction_time(&used), tag);
-        self.attach(slot);
+        *KeyRow::at_mut(forest, slot) = used;
+        self.attach(slot, &used, tag);
         self.prefetch_eviction(forest, author);
     }
 
@@ -327,7 +361,7 @@ impl Dedup {
     /// content. `name` is empty if the message was no longer readable; then all keys are scanned, which takes a
     /// few milliseconds.
     pub(crate) fn erase(
-        &mut self,
+        &self,
         forest: &mut Forest,
         entry: MessageId,
         tag: u32,
@@ -338,21 +372,17 @@ impl Dedup {
         let is_target =
             |used: &KeyRow| used.room == entry.room.0 && used.seq == entry.position.0 && !used.has(NO_ENTRY);
         let slot = if name.is_empty() {
-            (0..).zip(&self.used).find(|(_, used)| is_target(used)).map(|(slot, _)| slot)
+            (0..self.len()).find(|slot| is_target(KeyRow::at(forest, *slot)))
         } else {
             self.author(tenant, name)
-                .and_then(|author| self.find_slot(tag, author, key, |_, used| is_target(used)))
+                .and_then(|author| self.find_slot(forest, tag, author, key, |_, used| is_target(used)))
         };
 
-        slot.into_iter().for_each(|slot| self.erase_slot(forest, slot));
-    }
-
-    fn erase_slot(&mut self, forest: &mut Forest, slot: u32) {
-        let used = &mut self.used[slot as usize];
+        let Some(slot) = slot else { return };
+        let used = KeyRow::at_mut(forest, slot);
         used.salt = [0; 16];
         used.content = [0; CONTENT];
         used.tag = if used.has(NAMED) { used.tag } else { 0.into() };
-        used.put(forest, slot);
     }
 
     /// All authors with their slots, in slot order.
@@ -378,20 +408,26 @@ impl Dedup {
 
     /// Restores a key from a checkpoint. Call in slot order, then call [`Self::finish_restore`]. Returns false
     /// if the row is invalid. `room` is the one that is in its slot now.
-    pub(crate) fn restore_used(&mut self, used: KeyRow, tag: u32, room: Option<KeyScope>) -> bool {
+    pub(crate) fn restore_used(
+        &mut self,
+        forest: &Forest,
+        used: KeyRow,
+        tag: u32,
+        room: Option<KeyScope>,
+    ) -> bool {
         let author = used.author();
         let room = room.filter(|room| used.is_of(*room));
         let possible = self.len() < self.limit
             && self.author_slots.is_taken(author)
             && self.authors[author as usize].keys < self.share
             && room.is_none_or(|room| {
-                self.find_slot(tag, author, Key(used.key), |_, it| it.is_of(room)).is_none()
+                self.find_slot(forest, tag, author, Key(used.key), |_, it| it.is_of(room)).is_none()
             });
 
         if possible {
-            self.used.push(used);
-            self.links.push(Links::unlinked(self.eviction_time(&used), tag));
-            self.index.insert(self.hash(tag, author, &used.key), self.len() - 1);
+            let links = self.unlinked(&used, tag);
+            self.index.insert(links.hash, self.len());
+            self.links.push(links);
             self.authors[author as usize].keys += 1;
             self.ahead.count(self.authors[author as usize].tenant, &used, 1);
         }
@@ -400,20 +436,20 @@ impl Dedup {
 
     /// Builds every author's list in one pass. Returns false if an author has no keys and so could never be
     /// evicted.
-    pub(crate) fn finish_restore(&mut self) -> bool {
-        let slots = (0..).zip(&self.used);
-        let mut ages: Vec<(u32, u64, (u64, u32), u32)> =
-            slots.map(|(slot, used)| (used.author(), self.eviction_time(used), used.order(), slot)).collect();
+    pub(crate) fn finish_restore(&mut self, forest: &Forest) -> bool {
+        let slots = (0..).zip(&self.links);
+        let mut ages: Vec<(u32, (u64, u64, u32), u32)> =
+            slots.map(|(slot, links)| (KeyRow::at(forest, slot).author(), links.age(), slot)).collect();
         ages.sort_unstable();
 
         for of_author in ages.chunk_by(|a, b| a.0 == b.0) {
             let (author, .., first) = of_author[0];
             for pair in of_author.windows(2) {
-                self.links[pair[0].3 as usize].left = pair[1].3;
+                self.links[pair[0].2 as usize].left = pair[1].2;
             }
             let entry = &mut self.authors[author as usize];
             entry.first = first;
-            entry.last = of_author.last().map_or(first, |newest| newest.3);
+            entry.last = of_author.last().map_or(first, |newest| newest.2);
             self.by_age.insert(self.age_of(author));
         }
 
@@ -428,9 +464,16 @@ impl Dedup {
         })
     }
 
-    fn find_slot(&self, tag: u32, author: u32, key: Key, is: impl Fn(u32, &KeyRow) -> bool) -> Option<u32> {
+    fn find_slot(
+        &self,
+        forest: &Forest,
+        tag: u32,
+        author: u32,
+        key: Key,
+        is: impl Fn(u32, &KeyRow) -> bool,
+    ) -> Option<u32> {
         self.index.find(self.hash(tag, author, &key.0), |slot| {
-            let used = &self.used[slot as usize];
+            let used = KeyRow::at(forest, slot);
             used.author() == author && used.key == key.0 && is(slot, used)
         })
     }
@@ -450,18 +493,19 @@ impl Dedup {
     }
 
     /// Adds a stored key to the index and to its author's list, or to their heap if it is out of order.
-    fn attach(&mut self, slot: u32) {
-        let used = self.used[slot as usize];
+    fn attach(&mut self, slot: u32, used: &KeyRow, tag: u32) {
         let author = used.author();
-        self.index.insert(self.hash(self.links[slot as usize].tag, author, &used.key), slot);
+        let links = self.unlinked(used, tag);
+        put_at(&mut self.links, slot, links);
+        self.index.insert(links.hash, slot);
         self.authors[author as usize].keys += 1;
-        self.ahead.count(self.authors[author as usize].tenant, &used, 1);
+        self.ahead.count(self.authors[author as usize].tenant, used, 1);
 
         let Author { keys, last, root, .. } = self.authors[author as usize];
         if last == NONE {
             self.authors[author as usize].first = slot;
             self.authors[author as usize].last = slot;
-        } else if self.links[last as usize].unix_ms <= self.links[slot as usize].unix_ms {
+        } else if self.links[last as usize].unix_ms <= links.unix_ms {
             self.links[last as usize].left = slot;
             self.authors[author as usize].last = slot;
             // The author's oldest key is unchanged.
@@ -478,15 +522,15 @@ impl Dedup {
     }
 
     /// Removes the oldest key of an author. Returns its slot and time.
-    fn remove_oldest(&mut self, author: u32) -> (u32, u64) {
+    fn remove_oldest(&mut self, forest: &Forest, author: u32) -> (u32, u64) {
         let slot = self.oldest(author);
-        let used = self.used[slot as usize];
+        let used = KeyRow::at(forest, slot);
         let links = self.links[slot as usize];
-        self.index.remove(self.hash(links.tag, author, &used.key), slot);
+        self.index.remove(links.hash, slot);
 
         if Key(used.key).is_opaque() {
             let Author { tenant, name, .. } = self.authors[author as usize];
-            self.evicted = Some(Evicted { tenant, author: name, tag: links.tag, used });
+            self.evicted = Some(Evicted { tenant, author: name, tag: links.tag, used: *used });
         }
         if slot == self.authors[author as usize].first {
             let entry = &mut self.authors[author as usize];
@@ -498,7 +542,7 @@ impl Dedup {
 
         let entry = &mut self.authors[author as usize];
         entry.keys -= 1;
-        self.ahead.count(entry.tenant, &used, -1);
+        self.ahead.count(entry.tenant, used, -1);
 
         if entry.keys > 0 {
             self.by_age.update(self.age_of(author));
@@ -520,9 +564,7 @@ impl Dedup {
 
     /// Whether the key in slot `a` is evicted before the one in slot `b`.
     fn is_older(&self, a: u32, b: u32) -> bool {
-        let times = [a, b].map(|slot| self.links[slot as usize].unix_ms);
-        let order = |slot: u32| self.used[slot as usize].order();
-        times[0] < times[1] || times[0] == times[1] && order(a) < order(b)
+        self.links[a as usize].age() < self.links[b as usize].age()
     }
 
     /// Merges two leftist heaps along their right spines, in O(log n). Returns the root and its spine length.
@@ -533,12 +575,13 @@ impl Dedup {
         }
 
         let (older, newer) = if self.is_older(a, b) { (a, b) } else { (b, a) };
-        let Links { unix_ms, tag, left, right, left_rank, .. } = self.links[older as usize];
+        let node = self.links[older as usize];
+        let Links { left, right, left_rank, .. } = node;
         let (right, right_rank) = self.merge(right, newer);
         let links = if left_rank < right_rank {
-            Links { unix_ms, tag, left: right, right: left, left_rank: right_rank, right_rank: left_rank }
+            Links { left: right, right: left, left_rank: right_rank, right_rank: left_rank, ..node }
         } else {
-            Links { unix_ms, tag, left, right, left_rank, right_rank }
+            Links { right, right_rank, ..node }
         };
 
         self.links[older as usize] = links;
@@ -552,9 +595,8 @@ impl Dedup {
     }
 
     fn age_of(&self, author: u32) -> AuthorAge {
-        let slot = self.oldest(author) as usize;
-        let (op, index) = self.used[slot].order();
-        AuthorAge { unix_ms: self.links[slot].unix_ms, op, index, author }
+        let Links { unix_ms, op, index, .. } = self.links[self.oldest(author) as usize];
+        AuthorAge { unix_ms, op, index, author }
     }
 
     fn hash(&self, tag: u32, author: u32, key: &[u8; 16]) -> u32 {
@@ -569,10 +611,10 @@ impl Dedup {
 #[cfg(test)]
 impl Dedup {
     /// Rewrites all rows, so that tests can compare them with the incrementally written ones.
-    pub(crate) fn write_all(&self, forest: &mut Forest) {
+    pub(crate) fn write_all(&self, source: &Forest, forest: &mut Forest) {
         Counters::at_mut(forest, 0).horizon.set(self.horizon);
         self.authors().for_each(|(slot, _)| self.write_author(forest, slot));
-        (0..).zip(&self.used).for_each(|(slot, used)| used.put(forest, slot));
+        (0..self.len()).for_each(|slot| KeyRow::at(source, slot).put(forest, slot));
     }
 }
 
@@ -625,25 +667,25 @@ mod tests {
                 prop_assert_eq!(dedup.len() as usize, model.len());
                 for (slot, (author, unix_ms, number)) in model.into_iter().enumerate() {
                     let key = used(unix_ms, number);
-                    prop_assert_eq!(dedup.used[slot].key, key.key);
-                    let row = KeyRow::get(&forest, slot as u32).copied();
-                    prop_assert_eq!(row, Some(dedup.used[slot]));
-                    let found = dedup.find(0, ROOM, TenantId(1), NAMES[author], Key(key.key));
+                    prop_assert_eq!(KeyRow::at(&forest, slot as u32).key, key.key);
+                    let found = dedup.find(&forest, 0, ROOM, TenantId(1), NAMES[author], Key(key.key));
                     prop_assert_eq!(found.and_then(Result::ok).map(|found| found.key), Some(key.key));
                 }
                 let ranks = dedup.links.iter().map(Links::rank).max();
                 prop_assert!(ranks < Some(6), "right spines are logarithmic");
                 // After a restore the heaps have a different shape but evict the same keys.
+                let mut copy = Forest::new(forest_shape(&limits, &LAYOUT));
+                dedup.write_all(&forest, &mut copy);
                 let mut other = Dedup::new(&limits, 7);
                 other.restore_horizon(dedup.horizon);
                 prop_assert!(AuthorRow::all(&forest).all(|(slot, row)| other.restore_author(slot, row)));
-                prop_assert!(dedup.used.iter().all(|used| other.restore_used(*used, 0, ROOM)));
-                prop_assert!(other.finish_restore());
+                prop_assert!(KeyRow::all(&copy).all(|(_, used)| other.restore_used(&copy, *used, 0, ROOM)));
+                prop_assert!(other.finish_restore(&copy));
                 for (number, author) in (1_000..1_200).zip((0..NAMES.len()).cycle()) {
-                    for dedup in [&mut dedup, &mut other] {
-                        dedup.insert(&mut forest, TenantId(1), NAMES[author], 0, used(number / 3 % 400, number));
+                    for (dedup, forest) in [(&mut dedup, &mut forest), (&mut other, &mut copy)] {
+                        dedup.insert(forest, TenantId(1), NAMES[author], 0, used(number / 3 % 400, number));
                     }
-                    prop_assert_eq!(&dedup.used, &other.used);
+                    prop_assert!(KeyRow::all(&forest).eq(KeyRow::all(&copy)));
                     prop_assert_eq!(dedup.horizon, other.horizon);
                 }
             }

@@ -98,7 +98,7 @@ pub(super) fn assert_written(chat: &Chat) {
         tables::put_room(&mut fresh, id, &tables::room(&chat.forest, id), name);
         fresh.cut(id.0, chat.forest.first(id.0));
     }
-    chat.dedup.write_all(&mut fresh);
+    chat.dedup.write_all(&chat.forest, &mut fresh);
     chat.presence.write_all(&mut fresh);
     chat.legacy.threads.write_all(&chat.forest, &mut fresh);
     chat.write_retention(&mut fresh);

@@ -51,7 +51,8 @@ fn served(shard: &mut Harness) -> Vec<(u64, u8, Vec<u8>, bool)> {
 /// The row of one of ann's keys in the room `r`.
 fn key_row(shard: &Harness, number: u8) -> tables::KeyRow {
     let room = Some(shard.chat.key_scope(ids::RoomId(0)));
-    *shard.chat.dedup.find(tables::name_tag("r"), room, TENANT, "ann", key(0, number)).unwrap().unwrap()
+    let tag = tables::name_tag("r");
+    *shard.chat.dedup.find(&shard.chat.forest, tag, room, TENANT, "ann", key(0, number)).unwrap().unwrap()
 }
 
 #[test]
