@@ -14,7 +14,7 @@
 use super::Chat;
 use super::ids::RoomId;
 use super::rows::Tag;
-use super::tables::{self, BytesRow, Row as _, number};
+use super::tables::{self, number};
 use crate::prefetch::prefetch;
 use crate::wire::chat::Command;
 use crate::wire::rooms::{Action, Guarded};
@@ -63,19 +63,18 @@ impl Chat {
             let Action::Plain(Command::Publish(publish)) = &command.as_ref()?.command.action else {
                 return None;
             };
-            let room = self.rooms.prefetch(publish.tenant, publish.room);
-            Some((room, self.dedup.prefetch_author(publish.tenant, publish.user), publish))
+            Some(publish)
         });
 
-        let rooms = publishes.map(|publish| {
-            let (room, author, publish) = publish?;
-            let id = self.rooms.guess(room)?;
+        let room_hashes = publishes.map(|it| it.map(|it| self.rooms.prefetch(it.tenant, it.room)));
+        self.dedup.look_ahead(&publishes);
+
+        let rooms: [_; AHEAD] = core::array::from_fn(|at| {
+            let publish = publishes[at]?;
+            let id = self.rooms.guess(room_hashes[at]?)?;
             tables::prefetch_room(&self.forest, id, &self.limits);
             self.forest.prefetch_room(number(&self.forest, id));
-            self.dedup.prefetch_key(tables::name_tag(publish.room), author, &publish.key);
-            if self.stored.are_counted() {
-                prefetch(BytesRow::at(&self.forest, id));
-            }
+            self.stored.prefetch(&self.forest, id, publish.tenant, publish.user);
             Some(id)
         });
 

@@ -32,9 +32,10 @@ impl AuthorHeap {
         self.ages[0].author
     }
 
-    /// The authors who may take the place of [`Self::oldest`].
-    pub(super) fn successors(&self) -> impl Iterator<Item = u32> {
-        self.ages.iter().skip(1).take(2).map(|age| age.author)
+    /// The authors at this distance from [`Self::oldest`].
+    pub(super) fn level(&self, depth: u32) -> impl Iterator<Item = u32> {
+        let width = 1 << depth;
+        self.ages.iter().skip(width - 1).take(width).map(|age| age.author)
     }
 
     /// Adds an author who is not in the heap.

@@ -11,6 +11,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::user_sums::{UserSums, user_tag};
 use super::{Row as _, require, room};
 use crate::chat::ids::RoomId;
+use crate::prefetch::prefetch;
 use crate::store::forest::Forest;
 use crate::types::TenantId;
 use crate::wire::codec::Malformed;
@@ -69,6 +70,14 @@ impl StoredBytes {
 
     pub(crate) fn of_user(&self, tenant: TenantId, user: &str) -> u64 {
         self.users.as_ref().map_or(0, |users| users.get(user_tag(tenant, user)))
+    }
+
+    /// Prefetches the room's row and the user's sums for [`Self::charge`].
+    pub(crate) fn prefetch(&self, forest: &Forest, id: RoomId, tenant: TenantId, user: &str) {
+        if let Some(users) = &self.users {
+            prefetch(BytesRow::at(forest, id));
+            users.prefetch(user_tag(tenant, user));
+        }
     }
 
     pub(crate) fn charge(

@@ -7,6 +7,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::Hash;
+use crate::prefetch::prefetch;
 use crate::types::TenantId;
 
 /// The width of each of the two rows.
@@ -38,6 +39,12 @@ impl UserSums {
         self.total = self.total.wrapping_add_signed(amount);
         for cell in cells(tag) {
             self.cells[cell] = self.cells[cell].wrapping_add_signed(amount);
+        }
+    }
+
+    pub(super) fn prefetch(&self, tag: u32) {
+        for cell in cells(tag) {
+            prefetch(&self.cells[cell]);
         }
     }
 

@@ -16,6 +16,8 @@
 //! A key's row exists only in the forest. Authors and the horizon are written through to it. Heaps and indexes are
 //! rebuilt on restore.
 
+mod look_ahead;
+
 use alloc::vec::Vec;
 use core::cell::Cell;
 
@@ -28,7 +30,6 @@ use super::{CONTENT, Counters, Hash, Index, KeyRow, KeyScope, NAMED, NO_ENTRY, R
 use crate::chat::ids::MessageId;
 use crate::chat::names::{StoredName, UserName};
 use crate::errors::ErrorCode;
-use crate::prefetch::prefetch;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::types::TenantId;
@@ -276,37 +277,6 @@ impl Dedup {
         }
     }
 
-    /// Prefetches the author's index cell and returns the author's hash.
-    pub(crate) fn prefetch_author(&self, tenant: TenantId, name: &str) -> u32 {
-        let hash = self.author_hash(tenant, name.as_bytes());
-        self.author_index.prefetch(hash);
-        hash
-    }
-
-    /// Prefetches the author that most likely has this hash, and the index cell of their key.
-    pub(crate) fn prefetch_key(&self, tag: u32, author_hash: u32, key: &Key) {
-        let Some(author) = self.author_index.guess(author_hash) else { return };
-        prefetch(&self.authors[author as usize]);
-        self.index.prefetch(self.hash(tag, author, &key.0));
-    }
-
-    /// Prefetches what the eviction for this author's next publish would touch.
-    fn prefetch_eviction(&self, forest: &Forest, author: u32) {
-        let has_share = self.authors[author as usize].keys >= self.share;
-        if has_share || self.len() == self.limit {
-            let victim = if has_share { author } else { self.by_age.oldest() };
-            let slot = self.oldest(victim) as usize;
-            self.index.prefetch(self.links[slot].hash);
-            prefetch(KeyRow::at(forest, slot as u32));
-
-            let next = self.links[slot].left;
-            if next != NONE {
-                prefetch(&self.links[next as usize]);
-            }
-            self.by_age.successors().for_each(|author| prefetch(&self.authors[author as usize]));
-        }
-    }
-
     /// Inserts a key that is not in the table, evicting the oldest one if necessary.
     pub(crate) fn insert(
         &mut self,
@@ -317,11 +287,6 @@ impl Dedup {
         mut used: KeyRow,
     ) {
         let author = self.author(tenant, name);
-        if let Some(newest) = author.and_then(|it| self.links.get(self.authors[it as usize].last as usize)) {
-            // The new key is linked to it after the eviction.
-            prefetch(newest);
-        }
-
         let over_share = author.filter(|author| self.authors[*author as usize].keys >= self.share);
         let slot = if let Some(author) = over_share {
             let (slot, unix_ms) = self.remove_oldest(forest, author);
