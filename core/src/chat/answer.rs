@@ -3,10 +3,12 @@
 use alloc::vec::Vec;
 
 use super::ids::RoomId;
+use super::inbox::page_counts::PageCounts;
 use super::{Chat, NEVER_FULL};
 use crate::errors::ErrorCode;
 use crate::machine::PutAnswer;
 use crate::pool::Full;
+use crate::store::history::record::Record;
 use crate::wire::chat::{ANSWER_HEAD, AnswerHead};
 use crate::wire::codec::Put;
 use crate::wire::global::Entry;
@@ -22,6 +24,8 @@ pub(super) struct Page<'a> {
     /// Offset of the head in the answer.
     start: usize,
     pub(super) count: u32,
+    /// For a member's page of a room.
+    pub(super) marker_counts: Option<PageCounts>,
 }
 
 impl Page<'_> {
@@ -55,6 +59,13 @@ impl Page<'_> {
         fits
     }
 
+    /// Notes that the page's range includes an entry.
+    pub(super) fn cover(&mut self, record: &Record<'_>) {
+        if let Some(counts) = &mut self.marker_counts {
+            counts.cover(record);
+        }
+    }
+
     /// Writes the item count and the `more` flag into the head.
     pub(super) fn finish(self, more: bool) {
         self.finish_both(more, false);
@@ -78,7 +89,11 @@ impl Page<'_> {
     }
 
     /// Like [`Self::finish`], for a page that may continue in both directions.
-    pub(super) fn finish_both(self, newer: bool, older: bool) {
+    pub(super) fn finish_both(mut self, newer: bool, older: bool) {
+        if let Some(numbers) = self.marker_counts.and_then(PageCounts::numbers) {
+            self.set_numbers(numbers);
+        }
+
         let end = self.start + ANSWER_HEAD;
         self.answer.patch(end - 5, &self.count.to_le_bytes());
         self.answer.patch(end - 1, &[AnswerHead::ends(newer, older)]);
@@ -151,7 +166,7 @@ pub(super) fn begin<'a>(
 
     let mut out: &mut dyn PutAnswer = &mut *answer;
     head.encode(&mut out).expect("it fits");
-    Some(Page { answer, start, count: 0 })
+    Some(Page { answer, start, count: 0, marker_counts: None })
 }
 
 #[cfg(test)]

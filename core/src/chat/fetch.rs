@@ -137,6 +137,8 @@ impl Chat {
         self.reserve_use(&mut source, action);
         if let (Some(id), Action::Read(_, marker)) = (id, *action)
             && let Some(seq) = marker.as_unresolved().and_then(|it| it.seq)
+            // A refused marker does not move, so a client could repeat its read of history without end.
+            && guard.and_then(|guard| guard.epoch).is_none_or(|epoch| epoch == self.room_row(id).epoch)
         {
             let member = self.standing(&mut source, id, user);
             source.check()?;

@@ -5,13 +5,14 @@ use super::global::ExportQuery;
 use super::history::budget::BLOCKS_MAX;
 use super::history::pages::{self, Counted, Paging};
 use super::ids::{Person, RoomId};
+use super::inbox::page_counts::PageCounts;
 use super::inbox::{InboxQuery, marker_counts};
 use super::keys::search;
 use super::keys::search::KeySearch;
 use super::members::listing;
 use super::rows::Note;
 use super::state::Phase;
-use super::tables::{RevocationRow, Row as _};
+use super::tables::{MemberRow, RevocationRow, Row as _};
 use super::{Chat, attachments, changes, global, history, inbox, people, presence, rooms};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
@@ -61,7 +62,7 @@ fn dispatch(
         // The replica replaces the page with its signature.
         Ok(RoomQuery::Receipt { tenant, room, seq }) => {
             let id = readable(chat, asker, tenant, room, blocks, answer)?;
-            return id.map_or(Ok(()), |id| history::from_sequence(chat, id, seq, 1, blocks, answer));
+            return id.map_or(Ok(()), |id| history::from_sequence(chat, id, seq, 1, None, blocks, answer));
         }
         Ok(query) => return room_query(chat, asker, query, blocks, answer),
         Err(Malformed) => {}
@@ -89,41 +90,44 @@ fn dispatch(
         _ => (Query::decode(query).ok(), Order::Arrival),
     };
 
-    let (tenant, room) = match (query, &presence_page) {
-        (Some(Query::Retention { tenant, room: "" }), _) => {
-            retention(chat, tenant, None, answer);
-            return Ok(());
-        }
-        (Some(Query::Page(page)), _) => (page.tenant, page.room),
-        (Some(Query::History { tenant, room, .. } | Query::Presence { tenant, room }), _)
-        | (Some(Query::Retention { tenant, room }), _) => (tenant, room),
-        (None, Some(page)) => (page.tenant, page.room),
-        (None, None) => {
-            refuse(chat, ErrorCode::Malformed, None, answer);
-            return Ok(());
-        }
+    if let Some(Query::Retention { tenant, room: "" }) = query {
+        retention(chat, tenant, None, answer);
+        return Ok(());
+    }
+    let Some((tenant, room)) = query.map(room_of).or(presence_page.as_ref().map(|it| (it.tenant, it.room)))
+    else {
+        refuse(chat, ErrorCode::Malformed, None, answer);
+        return Ok(());
     };
 
-    let Some(id) = readable(chat, asker, tenant, room, blocks, answer)? else { return Ok(()) };
+    let Some(Access { id, row }) = access(chat, asker, tenant, room, blocks, answer)? else { return Ok(()) };
     if shows_text(query, asker) && refuses_text(chat, asker, id, answer) {
         return Ok(());
     }
 
+    let marker_counts = row.and_then(|row| PageCounts::new(chat, id, &row));
+    let paging = Paging { blocks_max: BLOCKS_MAX, counted: Counted::Entries, order, marker_counts };
     match (query, asker) {
         (Some(Query::History { from, limit, .. }), _) => {
-            return history::from_sequence(chat, id, from, limit, blocks, answer);
+            return history::from_sequence(chat, id, from, limit, marker_counts, blocks, answer);
         }
         (Some(Query::Page(page)), Some(Asker { user, wants_annotations: true, .. })) => {
-            return chat.annotated_page(id, user, order, &page, blocks, answer);
+            return chat.annotated_page(id, user, paging, &page, blocks, answer);
         }
-        (Some(Query::Page(page)), _) => {
-            let paging = Paging { blocks_max: BLOCKS_MAX, counted: Counted::Entries, order };
-            return pages::answer(chat, id, paging, &page, blocks, answer);
-        }
+        (Some(Query::Page(page)), _) => return pages::answer(chat, id, paging, &page, blocks, answer),
         (Some(Query::Retention { tenant, .. }), _) => retention(chat, tenant, Some(id), answer),
         (Some(Query::Presence { .. }) | None, _) => presence::list(chat, id, presence_page.as_ref(), answer),
     }
     Ok(())
+}
+
+fn room_of(query: Query<'_>) -> (TenantId, &str) {
+    match query {
+        Query::Page(page) => (page.tenant, page.room),
+        Query::History { tenant, room, .. }
+        | Query::Presence { tenant, room }
+        | Query::Retention { tenant, room } => (tenant, room),
+    }
 }
 
 /// Whether the entries of an answer go to a client or a webhook. Edges and operators must still read them to erase them.
@@ -240,6 +244,24 @@ fn readable(
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<Option<RoomId>, Unanswered> {
+    Ok(access(chat, asker, tenant, room, blocks, answer)?.map(|access| access.id))
+}
+
+/// A room that the asker may read, and the asker's row in it.
+struct Access {
+    id: RoomId,
+    row: Option<MemberRow>,
+}
+
+/// Like [`readable`], with the row that the check has read.
+fn access(
+    chat: &Chat,
+    asker: Option<Asker<'_>>,
+    tenant: TenantId,
+    room: &str,
+    blocks: &mut dyn Blocks,
+    answer: &mut dyn PutAnswer,
+) -> Result<Option<Access>, Unanswered> {
     let Asker { user, is_admin, .. } = asker.unwrap_or_default();
     // A query without an asker is from a binary that knows no newer error.
     let known = |error| if asker.is_some() { error } else { ErrorCode::Forbidden };
@@ -251,10 +273,13 @@ fn readable(
     }
 
     let mut source = Source::new(blocks);
-    let id = id.and_then(|id| chat.reader_in(&mut source, id, user, is_admin).map(|_| id).map_err(known));
+    let access = id.and_then(|id| {
+        let actor = chat.reader_in(&mut source, id, user, is_admin).map_err(known)?;
+        Ok(Access { id, row: actor.member.map(|member| member.row) })
+    });
 
     source.check()?;
-    Ok(id.inspect_err(|error| refuse(chat, *error, None, answer)).ok())
+    Ok(access.inspect_err(|error| refuse(chat, *error, None, answer)).ok())
 }
 
 fn retention(chat: &Chat, tenant: TenantId, id: Option<RoomId>, answer: &mut dyn PutAnswer) {

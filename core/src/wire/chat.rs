@@ -589,6 +589,7 @@ pub struct AnswerHead {
     /// The chain value at the head.
     pub chain: Digest,
     /// For a page of a thread, the numbers of its first retained reply and its last reply.
+    /// A member's page of a room may have the numbers of all messages and of the member's own, up to its newest entry.
     /// Otherwise zero.
     pub thread: [u64; 2],
     /// The number of items that follow.

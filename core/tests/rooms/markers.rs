@@ -67,6 +67,102 @@ fn a_marker_is_resolved_from_entries_on_disk() {
     assert_eq!(mark(harness, &mut bob, json!({"seq": seq})).unread, 1);
 }
 
+/// The blocks that all replicas have read for queries and ops.
+fn block_reads(harness: &Harness) -> u64 {
+    (0..3).map(|at| harness.cluster.replica(at).cache_usage().misses).sum()
+}
+
+/// Empties the replicas' caches, and loads only the rows that the user's markers need. Returns [`block_reads`].
+fn evict_history(harness: &mut Harness, user: &mut User) -> u64 {
+    restart_from_checkpoint(harness);
+    mark(harness, user, json!({"seq": 1}));
+    harness.pass(500);
+    block_reads(harness)
+}
+
+/// Adds a message, a reaction, bob's message and more messages. Returns the sequence of the first message.
+fn mixed_entries(harness: &mut Harness, ada: &mut User, bob: &mut User) -> u64 {
+    let seq = ada.send(harness, "team", "first");
+    ada.ok(harness, "react", json!({"room": "team", "seq": seq, "emoji": "x"}));
+    bob.send(harness, "team", "own");
+    ada.send_many(harness, "team", "later", 10);
+    seq
+}
+
+#[test]
+fn a_marker_in_a_received_page_causes_no_query_and_reads_no_history() {
+    for (method, fields) in [
+        ("history", json!({"room": "team", "from": 1, "limit": 8})),
+        ("history", json!({"room": "team", "before": 9})),
+        ("subscribe", json!({"room": "team", "since": {"seq": 1}})),
+    ] {
+        let harness = &mut harness();
+        let (mut ada, mut bob) = team(harness);
+        let first = mixed_entries(harness, &mut ada, &mut bob);
+        bob.ok(harness, method, fields);
+        let before = evict_history(harness, &mut bob);
+
+        for (seq, unread) in (first..).zip([10, 10, 10, 9, 8]) {
+            assert_eq!(mark(harness, &mut bob, json!({"seq": seq})), Marked { unread, queries: 0 });
+        }
+        assert_eq!(block_reads(harness), before, "{method}");
+    }
+}
+
+#[test]
+fn a_marker_among_only_unread_messages_reads_no_history() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    let seq = ada.send(harness, "team", "first");
+    ada.send_many(harness, "team", "later", 10);
+    let before = evict_history(harness, &mut bob);
+
+    assert_eq!(mark(harness, &mut bob, json!({"seq": seq + 3})), Marked { unread: 7, queries: 0 });
+    assert_eq!(block_reads(harness), before);
+}
+
+#[test]
+fn an_op_reads_history_only_for_a_marker_of_the_rooms_epoch() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    let seq = mixed_entries(harness, &mut ada, &mut bob);
+    let before = evict_history(harness, &mut bob);
+
+    harness.cluster.lost.push(Command::Query);
+    let read = json!({"id": 100, "read": {"room": "team", "seq": seq, "epoch": 1}});
+    harness.send(1, bob.connection, &read.to_string());
+    harness.pass(20);
+    assert_eq!(block_reads(harness), before);
+
+    assert_eq!(mark(harness, &mut bob, json!({"seq": seq})).unread, 10);
+    assert!(block_reads(harness) > before);
+}
+
+#[test]
+fn an_op_does_not_wait_for_old_history() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    let seq = mixed_entries(harness, &mut ada, &mut bob);
+    ada.send_many(harness, "team", "hi", 1_020);
+
+    assert_eq!(mark(harness, &mut bob, json!({"seq": seq})), Marked { unread: 1_030, queries: 1 });
+}
+
+#[test]
+fn a_page_of_a_deleted_room_does_not_count_in_its_successor() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    mixed_entries(harness, &mut ada, &mut bob);
+    bob.ok(harness, "history", json!({"room": "team"}));
+    ada.ok(harness, "room_delete", json!({"room": "team"}));
+    harness.pass(500);
+
+    ada.ok(harness, "room_create", json!({"room": "team", "kind": "private", "members": ["bob"]}));
+    ada.send_many(harness, "team", "new", 5);
+    assert_eq!(mark(harness, &mut bob, json!({"seq": 4})), Marked { unread: 2, queries: 1 });
+    assert_eq!(mark(harness, &mut bob, json!({"seq": 5})), Marked { unread: 1, queries: 0 });
+}
+
 #[test]
 fn a_message_in_the_markers_own_op_stays_unread() {
     let harness = &mut harness();

@@ -284,7 +284,7 @@ pub(super) fn find(
     let is_served = found.is_some_and(|it| it.room == room && chat.serves_attachment(source, &it));
     source.check()?;
     if is_own && found.is_none() && seq > 0 && id.is_global() && chat.is_global(room) {
-        return history::from_sequence(chat, room, seq, 1, blocks, answer);
+        return history::from_sequence(chat, room, seq, 1, None, blocks, answer);
     }
 
     if !is_served {

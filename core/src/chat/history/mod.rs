@@ -10,6 +10,7 @@ use self::budget::{BLOCKS_MAX, ReadBudget, or_partial};
 use super::Chat;
 use super::answer::{begin, refuse};
 use super::ids::RoomId;
+use super::inbox::page_counts::PageCounts;
 use super::tables::{number, records};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
@@ -29,6 +30,7 @@ pub(super) fn from_sequence(
     id: RoomId,
     from: u64,
     limit: u32,
+    marker_counts: Option<PageCounts>,
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
@@ -49,12 +51,16 @@ pub(super) fn from_sequence(
 
     let from = if from == 0 { (head + 1).saturating_sub(u64::from(limit)).max(first) } else { from };
     let Some(mut page) = begin(chat, None, Some(id), answer) else { return Ok(()) };
+    page.marker_counts = marker_counts;
 
     let mut budget = ReadBudget::new(blocks, BLOCKS_MAX);
     let mut next = from;
     let result = read(chat, &mut ascending(chat, id, from, head, limit), &mut budget, |record| {
         let fits = page.put_event(&records::entry(&chat.forest, record)?);
-        next += u64::from(fits);
+        if fits {
+            page.cover(record);
+            next += 1;
+        }
         Ok(fits)
     });
 

@@ -20,6 +20,7 @@ use core::ops::Range;
 use super::budget::{BlockBudget, or_partial};
 use crate::chat::answer::{Page, begin, refuse};
 use crate::chat::ids::{Position, RoomId};
+use crate::chat::inbox::page_counts::PageCounts;
 use crate::chat::rows::messages::Summary;
 use crate::chat::tables::records::{self, RoomFields};
 use crate::chat::tables::{HAS_THREADS, lane, number};
@@ -73,6 +74,7 @@ pub(crate) struct Paging {
     pub(crate) blocks_max: u32,
     pub(crate) counted: Counted,
     pub(crate) order: Order,
+    pub(crate) marker_counts: Option<PageCounts>,
 }
 
 /// The part of a page in one direction.
@@ -93,7 +95,7 @@ type Refused<T> = Result<Result<T, ErrorCode>, Unanswered>;
 pub(crate) fn answer(
     chat: &Chat,
     id: RoomId,
-    Paging { blocks_max, counted, order }: Paging,
+    Paging { blocks_max, counted, order, marker_counts }: Paging,
     query: &PageQuery<'_>,
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
@@ -117,6 +119,8 @@ pub(crate) fn answer(
 
     if timeline.parent > 0 {
         page.set_numbers([timeline.first, timeline.last]);
+    } else {
+        page.marker_counts = marker_counts;
     }
 
     let Ok(range) = range else {
@@ -388,6 +392,7 @@ impl Timeline {
                 let is_put = left > 0
                     && if is_left_out { fits(&event, page, reserved) } else { put(event, page, reserved) };
                 if is_put {
+                    page.cover(record);
                     last.clear();
                     if is_left_out {
                         event.encode(&mut last).expect(NEVER_FULL);

@@ -20,6 +20,10 @@ use crate::wire::rooms::{Marker, UnresolvedMarker};
 /// The most entries that an op waits for to resolve one marker. It is part of the rules of release 4.
 const FETCHED_MAX: u32 = 64;
 
+/// An op reads only this many entries back from a room's last message, which is also a rule of release 4. Otherwise one
+/// user could make commits wait for each block of a long history.
+const RECENT_MAX: u64 = 1024;
+
 /// Answers the query for a marker. The user's own messages beyond the scan's limit count as unread.
 pub(crate) fn marker(
     chat: &Chat,
@@ -117,7 +121,12 @@ impl Chat {
         }
 
         let mut marker = self.marker_with_totals(id, row, seq);
-        if self.marker_needs_history(id, row, seq) {
+        let later_entries = self.details(id).last_message.get().saturating_sub(position);
+        if self.has_only_unread_messages(id, row) {
+            marker.ordinal -= later_entries;
+        } else if later_entries > RECENT_MAX {
+            return Ok(());
+        } else if self.marker_needs_history(id, row, seq) {
             let next = position + 1;
             let mut entries = history::ascending(self, id, next, next.max(row.last_own.get()), FETCHED_MAX);
             history::read(self, &mut entries, blocks, |record| {
@@ -130,6 +139,12 @@ impl Chat {
         let counts = concat(&[&marker.ordinal.to_le_bytes(), &marker.own.to_le_bytes()]);
         self.prefetched.markers.insert(key, counts);
         Ok(())
+    }
+
+    /// Whether every entry after a member's marker, up to the room's last message, is another user's message.
+    fn has_only_unread_messages(&self, id: RoomId, row: &MemberRow) -> bool {
+        let entries = self.details(id).last_message.get().saturating_sub(row.read.get());
+        row.last_own.get() <= row.read.get() && self.ordinal(id).checked_sub(row.seen.get()) == Some(entries)
     }
 
     /// A marker with the counts of the whole room.

@@ -16,7 +16,6 @@ use crate::store::history::record::Record;
 use crate::store::rows::Source;
 use crate::wire::chat::{AnswerHead, KIND_MESSAGE, MessageEvent, RoomEvent};
 use crate::wire::codec::Reader;
-use crate::wire::global::Order;
 use crate::wire::page::PageQuery;
 use crate::wire::rooms::Annotation;
 
@@ -32,12 +31,13 @@ impl Chat {
         &self,
         id: RoomId,
         user: &str,
-        order: Order,
+        paging: Paging,
         query: &PageQuery<'_>,
         blocks: &mut dyn Blocks,
         answer: &mut dyn PutAnswer,
     ) -> Result<(), Unanswered> {
-        let paging = Paging { blocks_max: BLOCKS_MAX - FOR_EDITS as u32, counted: Counted::Messages, order };
+        let paging =
+            Paging { blocks_max: BLOCKS_MAX - FOR_EDITS as u32, counted: Counted::Messages, ..paging };
         let left = answer.remaining() / 2;
         // Without edits and reactions the first attempt fits, so it needs no copy.
         if !self.may_have(id, HAS_PARTS) && self.legacy.annotations.len() == 0 {

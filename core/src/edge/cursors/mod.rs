@@ -1,11 +1,13 @@
 //! A client's positions in its rooms. They are records that its connection stores and `fanout` advances.
 
+mod pages;
 mod position;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::num::NonZeroU64;
 
+use self::pages::CountedPages;
 pub(crate) use self::position::PositionCheck;
 use crate::types::ShardId;
 
@@ -19,6 +21,7 @@ pub(crate) struct Cursors {
     pub(crate) reads_next: usize,
     /// A subscription's presence cursor may be behind its room.
     pub(crate) lags_presence: bool,
+    pub(crate) pages: CountedPages,
 }
 
 impl Cursors {

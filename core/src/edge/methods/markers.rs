@@ -21,10 +21,15 @@ impl Call<'_> {
         let marker =
             UnresolvedMarker { seq, known_op, deadline: self.env.now.wall.0.saturating_add(timeout) };
         let guard = Guard { epoch: self.conditions.epoch, ..Guard::default() };
-        self.submit(Action::Read(self.subject(), marker.encoded()), guard)?;
+        let what = Waiting::Reply(self.to.method);
+
+        match seq.and_then(|seq| client.cursors.pages.marker(self.subject(), seq)) {
+            // Even an empty guard is sent. After a refusal, it shows that no query has been tried.
+            Some(resolved) => self.submit_for(what, (Action::Read(self.subject(), resolved), Some(guard)))?,
+            None => self.submit(Action::Read(self.subject(), marker.encoded()), guard)?,
+        }
 
         if can_wait {
-            let what = Waiting::Reply(self.to.method);
             self.upstream.session.defer(Waiter { connection: self.to.connection, id: self.to.id, what });
         }
         Ok(())

@@ -85,6 +85,11 @@ impl Edge {
         let Some(connection) = read.connection else { return self.end_own_read(shard, &read, answer.ok()) };
         let Some(mut client) = self.connections.get_mut(&connection) else { return };
         answer.iter().for_each(|answer| client.floors.raise(shard, answer.commit));
+        if let (Ok(answer), Purpose::Subscription { .. } | Purpose::History { .. }) = (&answer, read.purpose)
+        {
+            client.cursors.pages.remember(&read.query, answer);
+        }
+
         let to = match read.purpose {
             Purpose::Subscription { room } => {
                 return self.fanout(shard).on_page(connection, room, answer.ok());

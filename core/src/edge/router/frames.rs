@@ -188,7 +188,7 @@ impl Edge {
         self.conclude(connection, id, served);
     }
 
-    /// Continues with a query if the shard has left a marker unresolved.
+    /// Continues with a query if the shard has left a marker unresolved, or its page was of an earlier room.
     #[cold]
     fn on_refused_marker(&mut self, shard: ShardId, waiter: Waiter, outcome: &Outcome, encoded: Reader<'_>) {
         let Guarded { guard, command, .. } =
@@ -196,17 +196,20 @@ impl Edge {
         let Action::Read(subject, marker) = command.action else {
             unreachable!("`read` has no other command")
         };
-        let Some(marker) = marker.as_unresolved() else {
-            return self.on_outcome(shard, waiter, outcome, encoded);
+        let seq = match (marker.as_unresolved(), guard) {
+            (Some(unresolved), _) => unresolved.seq,
+            (None, Some(_)) => Some(marker.seq),
+            // The marker is already the result of a query.
+            (None, None) => return self.on_outcome(shard, waiter, outcome, encoded),
         };
-        if self.end_write(waiter).is_none() {
-            return;
-        }
+
+        let Some(mut client) = self.end_write(waiter) else { return };
+        client.cursors.pages.forget(marker.epoch);
 
         let to = ReplyTo { connection: waiter.connection, id: waiter.id, method: Method::Read };
         let conditions = Conditions { epoch: guard.and_then(|it| it.epoch), ..Conditions::default() };
         let served = self.user_of_write(to.connection, subject.user).and_then(|user| {
-            Call { conditions, ..self.call(shard, to, &user, subject.room) }.query_marker(marker.seq)
+            Call { conditions, ..self.call(shard, to, &user, subject.room) }.query_marker(seq)
         });
         self.conclude(to.connection, to.id, served);
     }
