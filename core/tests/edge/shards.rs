@@ -253,6 +253,34 @@ fn the_line_protocol_prints_and_takes_a_floor_for_each_shard() {
     assert!(harness.lines(second).last().unwrap().starts_with(&format!("* floor {floor}: ")));
 }
 
+/// The continuation of an export at the start of the tenant's third shard.
+fn export_of_third_shard() -> Value {
+    json!({"user": "ada", "after": "AgAAAAAAAAAAAAAAAAAA"})
+}
+
+#[test]
+fn an_export_cursor_is_void_if_no_split_has_made_its_shard() {
+    let harness = &mut harness(&[1, 2]);
+    let mut server = harness.user(0, "server");
+    assert_eq!(server.error(harness, "user_export", export_of_third_shard()), "cluster_replaced");
+}
+
+#[test]
+fn an_export_cursor_stays_valid_while_a_split_may_have_made_its_shard() {
+    let harness = &mut harness(&[1, 2]);
+    let server = harness.user(0, "server");
+    stop(&mut harness.others[0]);
+
+    harness.send(0, server.connection, &json!({"id": 8, "user_export": export_of_third_shard()}).to_string());
+    let reply = (0..3_000).find_map(|_| {
+        harness.pass_in_steps(1, Duration::from_millis(10));
+        harness.frames(server.connection).into_iter().find(|frame| frame.contains(r#""id":8"#))
+    });
+
+    let reply: Value = serde_json::from_str(&reply.unwrap()).unwrap();
+    assert_eq!(reply["error"]["temporary"], true, "{reply}");
+}
+
 #[test]
 fn a_webhook_gets_the_entries_of_every_shard() {
     let mut harness = harness(&[1, 2, 3]);

@@ -92,7 +92,10 @@ impl<'a> Call<'a> {
             (Step::Package, None) => self.send_package(answer),
             (Step::Blocks, None) => self.list_blocks(answer),
             (Step::Deletion, None) => self.describe_deletion(answer),
-            (Step::Signal(_) | Step::Report { .. } | Step::Export { .. }, None) => {
+            (
+                Step::Signal(_) | Step::Report { .. } | Step::Export { .. } | Step::ExportCheck { .. },
+                None,
+            ) => {
                 unreachable!("the router continues these")
             }
         }

@@ -130,8 +130,21 @@ impl Call<'_> {
     }
 
     pub(crate) fn export(&mut self, user: &str, from: Place, reads: u32) -> Served {
+        if usize::from(from.shard.get()) >= self.env.routing.shards_of(self.user.tenant).len() {
+            return self.check_export(user, from, 0);
+        }
+
         let query = PeopleQuery::Account { tenant: self.user.tenant, user, search: Search::Export, from };
         self.ask_about(Step::Export { user: user.into(), reads: reads + 1 }, query, &linearizable())
+    }
+
+    /// Asks the tenant's shard at `index` for an empty page, because the cursor `from` is of an unknown shard. The read
+    /// succeeds only if the edge knows all splits of the shard that it asks.
+    pub(crate) fn check_export(&mut self, user: &str, from: Place, index: u16) -> Served {
+        let end = Place::end_of(index);
+        let query =
+            PeopleQuery::Account { tenant: self.user.tenant, user, search: Search::Export, from: end };
+        self.ask_about(Step::ExportCheck { user: user.into(), from, index }, query, &linearizable())
     }
 
     /// Sends a page of an export, or returns the place from which to read on.

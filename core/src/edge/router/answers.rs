@@ -103,9 +103,9 @@ impl Edge {
                 Held { user, room, step: Step::Signal(body), .. } => {
                     self.resume_signal(shard, to, (&user, &room, &body), answer)
                 }
-                Held { step: Step::Report { .. } | Step::Export { .. }, .. } => {
-                    self.resume_elsewhere(shard, to, &held, answer)
-                }
+                Held {
+                    step: Step::Report { .. } | Step::Export { .. } | Step::ExportCheck { .. }, ..
+                } => self.resume_elsewhere(shard, to, &held, answer),
                 Held { user, room, conditions, step } => {
                     Call { conditions, ..self.call(shard, to, &user, &room) }.resume(step, answer)
                 }

@@ -12,6 +12,8 @@ use crate::wire::chat::Outcome;
 use crate::wire::people::{PersonChange, Place, REPORTS};
 use crate::wire::rooms::{Action, Context, RoomCommand};
 
+const LOST_SHARD: &str = "the cursor is of a shard that the tenant does not have; begin the export again";
+
 impl Edge {
     pub(super) fn deleter(&mut self) -> Deleter<'_> {
         Deleter { env: &mut self.env, rooms: &self.rooms, shards: &mut self.shards, all: &mut self.deletions }
@@ -26,14 +28,10 @@ impl Edge {
         }
     }
 
+    /// The shard at which an export continues. The check of a cursor with an unknown shard begins at the first.
     pub(super) fn shard_of(&self, tenant: TenantId, place: Place) -> Result<ShardId, Refusal> {
-        self.env.routing.home(tenant)?;
-        self.env
-            .routing
-            .shards_of(tenant)
-            .get(usize::from(place.shard.get()))
-            .copied()
-            .ok_or(Refusal::no_cursor())
+        let home = self.env.routing.home(tenant)?;
+        Ok(self.env.routing.shards_of(tenant).get(usize::from(place.shard.get())).copied().unwrap_or(home))
     }
 
     #[cold]
@@ -58,6 +56,23 @@ impl Edge {
                 let shard = self.shard_of(user.tenant, from)?;
                 self.open(shard);
                 self.call(shard, to, user, room).export(exported, from, *reads)
+            }
+            Step::ExportCheck { user: exported, from, index } => {
+                // The edge may have learned of the split during the check.
+                let shards = self.env.routing.shards_of(user.tenant);
+                if let Some(&shard) = shards.get(usize::from(from.shard.get())) {
+                    self.open(shard);
+                    return self.call(shard, to, user, room).export(exported, *from, 0);
+                }
+                if let Some(error) = answer.head.error {
+                    return Err(error.into());
+                }
+
+                let Some(&shard) = shards.get(usize::from(*index) + 1) else {
+                    return Err(Refusal::because(ErrorCode::ClusterReplaced, LOST_SHARD));
+                };
+                self.open(shard);
+                self.call(shard, to, user, room).check_export(exported, *from, index + 1)
             }
             _ => unreachable!("the others stay at their shard"),
         }

@@ -8,6 +8,7 @@ use crate::edge::api::{Conditions, Mentions, Method, NewDownload, Reaction, Repl
 use crate::edge::auth::User;
 use crate::types::{ConnectionId, Instant, TenantId};
 use crate::wire::chat::Key;
+use crate::wire::people::Place;
 use crate::wire::receipt::Attestation;
 
 /// The recipient of a command's outcome.
@@ -152,6 +153,7 @@ pub(crate) enum Step {
     Download(Box<NewDownload>),
     Blocks,
     Export { user: Box<str>, reads: u32 },
+    ExportCheck { user: Box<str>, from: Place, index: u16 },
     Deletion,
 }
 

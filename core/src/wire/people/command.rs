@@ -77,6 +77,11 @@ pub struct Deletion {
 }
 
 impl Place {
+    /// The place after the last room of the tenant's shard at `index`.
+    pub(crate) fn end_of(index: u16) -> Self {
+        Self { shard: index.into(), phase: 3, slot: u32::MAX.into(), ..Self::default() }
+    }
+
     pub(crate) fn decode(fields: &mut Reader<'_>) -> Result<Self, Malformed> {
         Self::read_from_bytes(fields.take(size_of::<Self>())?).map_err(|_| Malformed)
     }
