@@ -142,9 +142,8 @@ impl Control {
                 authorize(caller, &["recover"]).and_then(|()| self.survivors(ShardId(shard), progress))
             }
             Request::StoredShards => authorize(caller, &["recover"]).map(|()| self.stored_shards()),
-            Request::Witnesses => {
-                authorize(caller, &["recover", "node-remove"]).and_then(|()| self.list_witnesses(progress))
-            }
+            Request::Witnesses => authorize(caller, &["recover", "node-remove", "region"])
+                .and_then(|()| self.list_witnesses(progress)),
             Request::LostDirectory { name } => {
                 authorize(caller, &["recover"]).map(|()| self.send_lost_directory(&name, progress))
             }

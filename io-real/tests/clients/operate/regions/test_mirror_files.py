@@ -95,6 +95,17 @@ def test_mirrors_that_are_ahead_of_a_recovery_are_set_aside_and_seeded_again(sit
     site.expect("one", "two", "three")
 
 
+def test_a_region_is_not_removed_before_its_old_mirrors_are_read(site: Regions) -> None:
+    recover_main_from_an_old_backup(site)
+    site.resume(WEST)
+    wait_until("the mirrors are set aside", lambda: all(site.files(name, "*.abandoned") for name in WEST))
+    site.heals()
+    assert "run `tigerctl reconcile` first" in site.ctl("--yes", "region", "remove", "west", code=1)
+
+    site.ctl("reconcile", "--out", site.folder / "lost.jsonl")
+    assert "west is removed" in site.ctl("--yes", "region", "remove", "west")
+
+
 @pytest.mark.slow
 def test_a_mirror_that_was_set_aside_can_be_recovered_from_beside_its_empty_successor(site: Regions) -> None:
     recover_main_from_an_old_backup(site)

@@ -48,20 +48,37 @@ pub(super) fn run(
             super::reconcile::after_fork(fleet, shard, is_confirmed);
         }
         RegionCommand::Rejoin(args) => rejoin::run(fleet, shard, args, is_confirmed)?,
-        RegionCommand::Remove(Region { name, .. }) => {
-            fleet.require_directory()?;
-            let survey = survey_of(&fleet.survey());
-            region::rejoin::check_removal(fleet.directory(), &survey, name).map_err(FleetError::from)?;
-            if fleet.change(&Action::RegionRemove { region: name.clone() })? {
-                println!(
-                    "the region {name} is removed: stop its nodes, and delete their data, which erasures no longer reach"
-                );
-            } else {
-                println!("the cluster has no standby region");
-            }
-        }
+        RegionCommand::Remove(Region { name, .. }) => remove(fleet, name)?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn remove(fleet: &mut Fleet, name: &str) -> Result<(), FleetError> {
+    fleet.require_directory()?;
+    let seen = fleet.survey();
+    region::rejoin::check_removal(fleet.directory(), &survey_of(&seen), name)?;
+
+    // A mirror that was ahead of a recovery may be the only record of an erasure. Only a rejoin reads a lost region.
+    for node in seen.iter().filter(|it| it.status.is_some()) {
+        let directory = fleet.directory();
+        let has_mirrors = directory.node_named(&node.name).is_some_and(|it| {
+            directory.is_standby(it.id)
+                && !directory.is_lost(it.id)
+                && directory.region_of(it.id) == Some(name)
+        });
+        if has_mirrors {
+            super::reconcile::require_settled(fleet, &node.name)?;
+        }
+    }
+
+    if fleet.change(&Action::RegionRemove { region: name.into() })? {
+        println!(
+            "the region {name} is removed: stop its nodes, and delete their data, which erasures no longer reach"
+        );
+    } else {
+        println!("the cluster has no standby region");
+    }
+    Ok(())
 }
 
 /// The active region's name. Until there is a second, only the configuration has it.
