@@ -14,6 +14,7 @@
 //! | `mirror` | copies outside the membership, and the handover to them |
 //! | [`diagnostics`] | what a replica reports about itself |
 
+mod buffers;
 mod checkpoint;
 pub mod diagnostics;
 mod disk_token;

@@ -5,13 +5,13 @@
 //! effects must be carried out in order. Events are the replica's only input.
 
 use alloc::boxed::Box;
-use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
+pub use super::buffers::pool_classes;
 use super::checkpoint::Checkpointing;
 use super::checkpoint::block_io::Blocks;
 use super::checkpoint::divergence::Comparison;
@@ -54,7 +54,7 @@ use super::view::leader_transfer::LeaderTransfer;
 use super::view::view_change::ViewChange;
 use crate::io::{DiskError, DiskOp, Effect, Effects, Event, Fatal};
 use crate::machine::Machine;
-use crate::pool::{Class, Pool, SharedBuffer};
+use crate::pool::{Pool, SharedBuffer};
 use crate::replay::Windows;
 use crate::shard::membership::{ByMember, Members};
 use crate::shard::release::Releases;
@@ -769,30 +769,4 @@ impl<M: Machine> Replica<M> {
     pub(super) fn submit(effects: &mut Effects, op: DiskOp) {
         effects.push(Effect::Disk(op));
     }
-}
-
-/// The buffer pool that one replica needs: the sum of every holder's maximum. `frames` more buffers per
-/// class are for frames that the network is receiving or has queued for sending.
-#[must_use]
-pub fn pool_classes(config: &ShardConfig, frames: usize) -> Vec<Class> {
-    let pipeline = usize::from(config.pipeline);
-    let requests = usize::from(config.sessions) * usize::from(config.window);
-    let slot = config.layout.slot_sectors as usize * crate::store::layout::SECTOR;
-    let block = config.layout.grid().block_bytes();
-    // Entries: cached around the commit number (4 pipelines), being written, reordered, in the feed, read
-    // for peers; waiting reads (for a quorum or for blocks) and answers; queued requests; superblock
-    // copies; one chunk of key rotation.
-    // Blocks: fetched, served, transferred, being written. Entries come in all sizes, so each class may
-    // have to serve all holders. Only blocks never need a buffer larger than a block.
-    let blocks = 2 * super::checkpoint::block_io::FETCHES_MAX
-        + super::checkpoint::block_io::SERVED_MAX
-        + 2 * super::checkpoint::block_io::PARTS_MAX;
-    let reads = super::edges::reads::READS_MAX + super::edges::reads::QUERIES_MAX;
-    let entries = 6 * pipeline + super::edges::feed::RING + reads + blocks + super::log::repair::READS + 9;
-    let count = entries + requests + 8 + frames;
-    let mut sizes = vec![1024, Superblock::COPY, block, slot];
-    sizes.sort_unstable();
-    sizes.dedup();
-    let of_size = |size| Class { size, count: if size > block { count - blocks } else { count } };
-    sizes.into_iter().map(of_size).collect()
 }

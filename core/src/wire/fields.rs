@@ -275,6 +275,16 @@ impl FrameHeader {
         (self.a, self.nonce) = (original.a, original.nonce);
     }
 
+    /// The id of a query that an edge sends for one of its connections.
+    pub(crate) fn query_id(connection: u64, random: u64) -> u128 {
+        join(random, connection)
+    }
+
+    /// The connection in a query's id. Edges before release 4 send a random number.
+    pub(crate) fn query_connection(&self) -> u64 {
+        split(self.question_id()).1
+    }
+
     /// Makes this header the answer to an edge's `question` by returning its id or ping time.
     #[track_caller]
     pub fn set_answer_to(&mut self, question: &Self) {

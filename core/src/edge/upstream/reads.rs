@@ -29,7 +29,7 @@ use crate::wire::changes::ChangesQuery;
 use crate::wire::chat::{AnswerHead, Query};
 use crate::wire::codec::Reader;
 use crate::wire::flags::query::LINEARIZABLE;
-use crate::wire::frame::{Command, Frame};
+use crate::wire::frame::{Command, Frame, FrameHeader};
 use crate::wire::global::{Entry, GlobalQuery};
 use crate::wire::people::PeopleQuery;
 use crate::wire::presence::PresenceQuery;
@@ -48,6 +48,8 @@ const WINDOW: usize = 64;
 const QUERY_FIELDS: usize = 192;
 /// Time after which an unanswered read no longer counts against the window.
 const WINDOW_TIMEOUT: Duration = Duration::from_secs(1);
+/// A read stays with a replica that is answering earlier reads for at most this many times `read_retry`.
+const QUEUED_RETRIES_MAX: u32 = 4;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Question<'a> {
@@ -189,6 +191,23 @@ impl Reads {
 
     fn leave_window(&mut self, at: usize) {
         self.in_window -= usize::from(core::mem::take(&mut self.list[at].is_in_window));
+    }
+
+    /// After a late answer, postpones the retries of the reads that are queued behind it. Each retry would make
+    /// another replica read the same sectors, when the disks are already busy.
+    fn postpone_behind(&mut self, answered: usize, now: Instant, retry: Duration) {
+        let Read { replica, asked, .. } = self.list[answered];
+        if now.since(asked) < retry / 2 {
+            return;
+        }
+
+        for read in self.list.iter_mut().filter(|read| read.replica == replica && read.asked >= asked) {
+            let is_backing_off = read.again < read.asked.after(retry);
+            if !is_backing_off {
+                let latest = read.asked.after(retry * QUEUED_RETRIES_MAX);
+                read.again = read.again.max(now.after(retry).min(latest));
+            }
+        }
     }
 
     pub(crate) fn holds(&self) -> usize {
@@ -352,7 +371,7 @@ impl Upstream {
         let (now, is_confirmed) = (env.now.mono, linearizable && !read.awaits_room);
         self.reads.started += 1;
         let read = Read {
-            nonce: u128::from(env.random.next_u64()) << 64 | u128::from(env.random.next_u64()),
+            nonce: FrameHeader::query_id(connection.map_or(u64::MAX, |it| it.0), env.random.next_u64()),
             connection,
             purpose,
             held,
@@ -489,7 +508,58 @@ impl Upstream {
         if head.error == Some(ErrorCode::Malformed) && self.ask_without_asker(env, at) {
             return None;
         }
+        if head.error.is_none() {
+            self.reads.postpone_behind(at, env.now.mono, env.timeouts.read_retry);
+        }
         self.reads.leave_window(at);
         Some((at, Answer { head, commit: frame.header.commit.get(), items }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pool::{Class, Pool};
+
+    const RETRY: Duration = Duration::from_millis(150);
+
+    fn at(millis: u64) -> Instant {
+        Instant::default().after(Duration::from_millis(millis))
+    }
+
+    fn read(replica: ReplicaId, asked: Instant) -> Read {
+        Read {
+            nonce: 0,
+            connection: None,
+            purpose: Purpose::Barrier,
+            held: None,
+            payer: None,
+            split: None,
+            number: 0,
+            floor: 0,
+            linearizable: false,
+            confirmation: Confirmation::Missing,
+            is_in_window: false,
+            has_overtaken: false,
+            query: Pool::new(&[Class { size: 1, count: 1 }]).draft(1).unwrap().seal(),
+            replica,
+            asked,
+            again: asked.after(RETRY),
+            backoff: Duration::ZERO,
+            since: asked,
+        }
+    }
+
+    #[test]
+    fn a_late_answer_postpones_only_later_reads_at_its_replica_and_not_forever() {
+        let mut reads = Reads::default();
+        for (replica, asked) in [(0, 10), (0, 0), (1, 20), (0, 20)] {
+            reads.push(read(ReplicaId(replica), at(asked)));
+        }
+
+        for (now, expected) in [(30, 170), (100, 250), (600, 620)] {
+            reads.postpone_behind(0, at(now), RETRY);
+            assert_eq!([1, 2, 3].map(|index| reads.list[index].again), [150, 170, expected].map(at));
+        }
     }
 }

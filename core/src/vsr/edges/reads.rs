@@ -39,14 +39,18 @@ use crate::wire::flags::query::LINEARIZABLE;
 use crate::wire::frame::{Command, Frame};
 
 /// Maximum number of waiting linearizable reads. Further ones are dropped, and the edge retries.
-pub(in crate::vsr) const READS_MAX: usize = 32;
+pub(in crate::vsr) const READS_MAX: usize = 1024;
 /// Maximum size of an answer in bytes, whatever the entry size. An edge buffers each page until its client
 /// reads it.
 const ANSWER_MAX: usize = 128 * 1024;
-/// Maximum number of queries that wait for blocks. Further ones are dropped, and the edge retries.
-pub(in crate::vsr) const QUERIES_MAX: usize = 32;
+/// Maximum number of queries that wait for blocks. Beyond it, the last in the queue is dropped, and its edge retries.
+pub(in crate::vsr) const QUERIES_MAX: usize = 1024;
 /// How many of those queries fetch blocks at a time. Each holds on to the blocks that it has.
 const QUERIES_READING: usize = 8;
+/// Maximum number of reads in both queues together that are too long for a small buffer.
+pub(in crate::vsr) const LONG_QUERIES_MAX: usize = 64;
+/// How many reads of a queue are answered in one turn while buffers are scarce.
+pub(in crate::vsr) const SCARCE_ANSWERS_MAX: usize = 32;
 
 /// Tells the nonce of a round from that of a ping.
 const ROUND: u128 = 1 << 127;
@@ -72,7 +76,7 @@ impl<M: Machine> Replica<M> {
         if self.reads.is_waiting(edge, frame) {
             return self.ignore(Ignored::Duplicate);
         }
-        if self.reads.waiting() >= READS_MAX {
+        if self.reads.waiting() >= READS_MAX || !self.reads.can_hold(frame) {
             return self.ignore(Ignored::NoRoom);
         }
         self.reads.wait(edge, frame.clone(), self.commit_max);
@@ -137,9 +141,24 @@ impl<M: Machine> Replica<M> {
             return;
         }
         self.reads.end_round();
-        while let Some((edge, query)) = self.reads.take_ready(self.commit_min()) {
+
+        let mut answered = 0;
+        while self.can_answer_more(answered)
+            && let Some((edge, query)) = self.reads.take_ready(self.commit_min())
+        {
             self.answer(edge, &query, effects);
+            answered += 1;
         }
+    }
+
+    /// The answers to a full queue could take the buffers that the log needs, so some may wait for the next turn.
+    fn can_answer_more(&self, answered: usize) -> bool {
+        answered < SCARCE_ANSWERS_MAX || self.pool.has_plenty(self.answer_max(), 1)
+    }
+
+    /// A buffer holds a slot including its trailers, which is more than a frame may carry.
+    fn answer_max(&self) -> usize {
+        self.config.layout.entry_max().min(ANSWER_MAX)
     }
 
     fn answer(&mut self, edge: EdgeId, query: &Frame, effects: &mut Effects) {
@@ -151,12 +170,24 @@ impl<M: Machine> Replica<M> {
         match self.try_answer(edge, query, &[], &mut wants, &mut sectors, effects) {
             Ok(()) => {}
             Err(Unanswered::Malformed) => effects.push(Effect::Stop(Fatal::CheckpointLost)),
-            Err(Unanswered::Needs(_)) if self.reads.parked() >= QUERIES_MAX => self.ignore(Ignored::NoRoom),
+            Err(Unanswered::Needs(_)) if !self.reads.can_hold(query) => self.ignore(Ignored::NoRoom),
             Err(Unanswered::Needs(needs)) => {
                 self.mark(Mark::QueryWaits);
                 let (query, blocks) = (query.clone(), Vec::new());
                 let generation = self.machine.forest().generation();
-                self.reads.park(WaitingQuery { edge, query, blocks, needs, wants, sectors, generation });
+                if self.reads.parked() == QUERIES_MAX {
+                    self.ignore(Ignored::NoRoom);
+                }
+                self.reads.park(WaitingQuery {
+                    edge,
+                    query,
+                    blocks,
+                    needs,
+                    wants,
+                    sectors,
+                    generation,
+                    rank: 0,
+                });
             }
         }
     }
@@ -173,8 +204,7 @@ impl<M: Machine> Replica<M> {
     ) -> Result<(), Unanswered> {
         wants.clear();
         sectors.wants.clear();
-        // A buffer holds a slot including its trailers, which is more than a frame may carry.
-        let most = self.config.layout.entry_max().min(ANSWER_MAX);
+        let most = self.answer_max();
         let Some(mut draft) = self.pool.draft(most).map(|draft| draft.limited(most)) else {
             self.ignore(Ignored::NoRoom);
             return Ok(());
@@ -212,7 +242,7 @@ impl<M: Machine> Replica<M> {
         Ok(())
     }
 
-    /// Advances the reads that wait for blocks, oldest first. If the state is lost they are dropped, and
+    /// Advances the first reads that wait for blocks. If the state is lost they are dropped, and
     /// the edge asks another replica.
     pub(in crate::vsr) fn queries_turn(&mut self, effects: &mut Effects) {
         if self.state_lost {
@@ -220,10 +250,16 @@ impl<M: Machine> Replica<M> {
         }
         let mut queries = self.reads.take_parked();
         let mut reading = 0;
-        queries.retain_mut(|query| {
-            reading += 1;
-            reading > QUERIES_READING || self.advance_query(query, effects)
-        });
+        let mut answered = 0;
+        while reading < queries.len().min(QUERIES_READING) && self.can_answer_more(answered) {
+            if self.advance_query(&mut queries[reading], effects) {
+                reading += 1;
+            } else {
+                // The next query starts at once, because no disk read may be left to cause another turn.
+                queries.remove(reading);
+                answered += 1;
+            }
+        }
         self.reads.restore_parked(queries);
     }
 

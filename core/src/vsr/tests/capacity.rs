@@ -111,22 +111,18 @@ fn the_pool_has_a_buffer_for_every_holder() {
     (config.layout.block_sectors, config.layout.slot_sectors) = (1, 4);
     let loads = replica(0).loads();
     let limit = |what| loads.iter().find(|load| load.what == what).unwrap().limit;
-    let queues = [
-        "requests that wait",
-        "slots being read",
-        "queries that wait for blocks",
-        "reads that wait",
-        "frames that the feed remembers",
-    ];
+    let queues = ["requests that wait", "slots being read", "frames that the feed remembers"];
     let (entries, spare, frames) = (6 * 4, 17, 5);
-    let large = queues.map(limit).iter().sum::<usize>() + entries + spare + frames;
+    let reads = limit("queries that wait for blocks") + limit("reads that wait");
+    let long_reads = crate::vsr::edges::reads::LONG_QUERIES_MAX;
+    let large = queues.map(limit).iter().sum::<usize>() + long_reads + entries + spare + frames;
     // Fetched and transferred blocks also need a buffer to be written.
     let blocks = 2 * (limit("blocks being fetched") + crate::vsr::checkpoint::block_io::PARTS_MAX);
     let small = large + blocks + limit("blocks being read for peers");
     let classes = pool_classes(&config, frames).into_iter().map(|class| (class.size, class.count));
     assert_eq!(
         classes.collect::<Vec<_>>(),
-        [(1_024, small), (4_096, small), (8_192, large), (16_384, large)]
+        [(1_024, small + reads), (4_096, small), (8_192, large), (16_384, large)]
     );
     assert_eq!(pool_classes(&super::config(0), frames).len(), 2, "one class for each size");
 }

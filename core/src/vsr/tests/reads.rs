@@ -1,8 +1,9 @@
 //! Reads: those that wait for a quorum, and those that wait for blocks.
 
 use super::*;
-use crate::vsr::edges::reads::{QUERIES_MAX, READS_MAX};
+use crate::vsr::edges::reads::{LONG_QUERIES_MAX, QUERIES_MAX, READS_MAX, SCARCE_ANSWERS_MAX};
 use crate::wire::chat::Query;
+use crate::wire::frame::FrameHeader;
 
 /// The nonce of the confirmation round that starts now, if any.
 fn round(one: &mut One) -> Option<u128> {
@@ -103,20 +104,78 @@ fn waiting_reads_are_bounded_and_deduplicated() {
             one.reads.waiting() + one.reads.parked()
         };
         assert_eq!([(7, 1), (7, 1), (8, 1), (7, 2)].map(&mut waiting), [1, 1, 2, 3]);
-        assert_eq!((0..99).map(|nonce| waiting((9, nonce))).max(), Some(most));
+        assert_eq!((0..1_100).map(|nonce| waiting((9, nonce))).max(), Some(most));
     }
 }
 
 #[test]
-fn eight_queries_read_at_a_time_and_share_cached_blocks() {
+fn few_waiting_reads_hold_large_buffers() {
+    let mut one = replica(0);
+    for nonce in 0..100_u128 {
+        let query = carrying(&one, &[0; 2_000], frame!(one, Query, nonce = nonce, flags = LINEARIZABLE));
+        one.on_query(EDGE, &query, &mut vec![]);
+    }
+    assert_eq!(one.reads.waiting(), LONG_QUERIES_MAX);
+}
+
+/// The ids of the queries that are answered, in order.
+fn answered_by(act: impl FnOnce(&mut Effects)) -> Vec<u128> {
+    let frames = frames_of(act);
+    let answers = frames.iter().filter(|(_, frame)| frame.header.command() == Command::Answer);
+    answers.map(|(_, frame)| frame.header.question_id()).collect()
+}
+
+#[test]
+fn one_round_confirms_hundreds_of_reads_and_scarce_buffers_only_delay_them() {
+    let mut one = replica(0);
+    for nonce in 0..500 {
+        let mut query = history(&one, nonce, 1, 1);
+        query.header.flags.set(LINEARIZABLE);
+        one.on_query(EDGE, &query, &mut vec![]);
+    }
+    let nonce = round(&mut one).unwrap();
+    confirm(&mut one, IDS[1], nonce);
+
+    let size = one.config.layout.entry_max();
+    let held: Vec<_> = core::iter::from_fn(|| one.pool.draft_of_plenty(size)).collect();
+    let mut answered = answered_by(|effects| one.reads_turn(effects));
+    assert_eq!(
+        answered.len(),
+        2 * SCARCE_ANSWERS_MAX,
+        "a turn answers before and after it may start a round"
+    );
+
+    drop(held);
+    answered.extend(answered_by(|effects| one.reads_turn(effects)));
+    assert_eq!(answered, (0..500).collect::<Vec<u128>>());
+}
+
+#[test]
+fn queries_share_a_block_and_need_no_further_turn() {
     let mut stored = Stored::at(33);
-    (0..10).for_each(|nonce| ask(&mut stored, nonce, 1, 1));
+    (0..20).for_each(|nonce| ask(&mut stored, nonce, 1, 1));
     stored.act(One::queries_turn);
     stored.complete();
-    for left in [2, 0] {
-        stored.act(One::queries_turn);
-        assert_eq!((stored.one.reads.parked(), stored.asked.len()), (left, 0));
+    stored.act(One::queries_turn);
+    assert_eq!((stored.one.reads.parked(), stored.asked.len()), (0, 0));
+}
+
+#[test]
+fn a_light_connection_passes_a_full_queue_and_only_the_last_query_is_dropped() {
+    let mut stored = Stored::at(33);
+    for number in 0..QUERIES_MAX as u64 {
+        ask(&mut stored, FrameHeader::query_id(1, number), 1, 1);
     }
+    let light = FrameHeader::query_id(2, 0);
+    ask(&mut stored, light, 1, 1);
+
+    let mut answered = Vec::new();
+    for _ in 0..QUERIES_MAX / SCARCE_ANSWERS_MAX {
+        stored.settle();
+        answered.extend(answered_by(|effects| effects.append(&mut stored.effects)));
+    }
+    assert_eq!(answered.len(), QUERIES_MAX);
+    assert_eq!(answered[9], light, "after the eight that were fetching, and one more");
 }
 
 #[test]

@@ -5,13 +5,19 @@
 //! reads and keeps the parked ones, which no longer depend on leadership.
 //!
 //! Invariant: a waiting read is released only by a round of confirmation that began after it arrived (H48).
+//!
+//! Invariant: a parked read waits for those that are fetching, and for at most two reads of each other connection per
+//! read of its own.
 
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::{LONG_QUERIES_MAX, QUERIES_MAX, QUERIES_READING};
 use crate::shard::membership::{ByMember, Members};
 use crate::store::grid::block::BlockRef;
 use crate::types::{EdgeId, Instant, ReplicaId};
+use crate::vsr::buffers::SMALL_BUFFER;
 use crate::vsr::checkpoint::sector_reads::QuerySectors;
 use crate::wire::frame::Frame;
 use crate::wire::receipt::ReceiptKey;
@@ -42,6 +48,8 @@ pub(in crate::vsr) struct WaitingQuery {
     /// The [generation](crate::store::forest::Forest::generation) of the forest that these references are
     /// from.
     pub(super) generation: u64,
+    /// Its place in the queue, set by [`Reads::park`]. A connection has at most one read of each rank.
+    pub(super) rank: u64,
 }
 
 /// The reads that wait for a confirmation round or for blocks.
@@ -53,9 +61,9 @@ pub(in crate::vsr) struct Reads {
     confirmed: ByMember<u64>,
     /// When the pings of the round were last sent, or `None` if no round is in progress.
     asked_at: Option<Instant>,
-    waiting: Vec<Waiting>,
-    /// Oldest first.
-    parked: Vec<WaitingQuery>,
+    waiting: VecDeque<Waiting>,
+    /// Sorted by rank, and then by arrival.
+    parked: VecDeque<WaitingQuery>,
     pub(super) receipt_key: Option<Arc<dyn ReceiptKey>>,
 }
 
@@ -66,8 +74,8 @@ impl Reads {
             round: 0,
             confirmed,
             asked_at: None,
-            waiting: Vec::new(),
-            parked: Vec::new(),
+            waiting: VecDeque::new(),
+            parked: VecDeque::new(),
             receipt_key: None,
         }
     }
@@ -92,13 +100,13 @@ impl Reads {
 
     /// Makes a read wait for the next round, and for the execution of `op`.
     pub(super) fn wait(&mut self, edge: EdgeId, query: Frame, op: u64) {
-        self.waiting.push(Waiting { edge, query, op, round: self.round + 1 });
+        self.waiting.push_back(Waiting { edge, query, op, round: self.round + 1 });
     }
 
     /// Takes a read that can be answered once `executed` is executed. The latest round must be confirmed.
     pub(super) fn take_ready(&mut self, executed: u64) -> Option<(EdgeId, Frame)> {
         let at = self.waiting.iter().position(|read| read.round <= self.round && read.op <= executed)?;
-        let Waiting { edge, query, .. } = self.waiting.swap_remove(at);
+        let Waiting { edge, query, .. } = self.waiting.remove(at)?;
         Some((edge, query))
     }
 
@@ -154,22 +162,40 @@ impl Reads {
         self.parked.iter().any(|read| read.edge == edge && read.query.header.question_id() == id)
     }
 
-    pub(super) fn park(&mut self, query: WaitingQuery) {
-        self.parked.push(query);
+    /// Whether the pool can spare the query's buffer while the query is in a queue.
+    pub(super) fn can_hold(&self, query: &Frame) -> bool {
+        let is_long = |query: &&Frame| query.body().len() > SMALL_BUFFER;
+        let waiting = self.waiting.iter().map(|read| &read.query);
+        let parked = self.parked.iter().map(|read| &read.query);
+        !is_long(&query) || waiting.chain(parked).filter(is_long).count() < LONG_QUERIES_MAX
+    }
+
+    /// Queues a read behind those that are fetching and those of its own connection. A full queue drops its last read.
+    pub(super) fn park(&mut self, mut new: WaitingQuery) {
+        let connection = new.query.header.query_connection();
+        let precedes = |(at, read): &(usize, &WaitingQuery)| {
+            *at < QUERIES_READING
+                || (read.edge == new.edge && read.query.header.query_connection() == connection)
+        };
+        new.rank = self.parked.iter().enumerate().rfind(precedes).map_or(0, |(_, read)| read.rank + 1);
+
+        let at = self.parked.partition_point(|read| read.rank <= new.rank);
+        self.parked.insert(at, new);
+        self.parked.truncate(QUERIES_MAX);
     }
 
     /// The sectors of the parked reads whose turn it is to fetch.
     pub(in crate::vsr) fn reading_sectors(&mut self) -> impl Iterator<Item = &mut QuerySectors> {
-        self.parked.iter_mut().take(super::QUERIES_READING).map(|query| &mut query.sectors)
+        self.parked.iter_mut().take(QUERIES_READING).map(|query| &mut query.sectors)
     }
 
     /// Takes all parked reads, so that the replica can work on them. Pair it with [`Self::restore_parked`].
-    pub(in crate::vsr) fn take_parked(&mut self) -> Vec<WaitingQuery> {
+    pub(in crate::vsr) fn take_parked(&mut self) -> VecDeque<WaitingQuery> {
         core::mem::take(&mut self.parked)
     }
 
     /// Puts back the reads that are still unanswered. None may have been parked in between.
-    pub(in crate::vsr) fn restore_parked(&mut self, queries: Vec<WaitingQuery>) {
+    pub(in crate::vsr) fn restore_parked(&mut self, queries: VecDeque<WaitingQuery>) {
         self.parked = queries;
     }
 
