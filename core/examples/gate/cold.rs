@@ -59,14 +59,13 @@ impl Scattered {
         self.read(timeline)
     }
 
-    /// Asks for the messages in two halves, because one answer ends after 16 blocks.
+    /// All messages must come in one reply.
     fn read(&mut self, Timeline { fields, first }: &Timeline) -> usize {
         self.cluster.grid_bytes_read = 0;
-        let limit = MESSAGES / 2;
-        for from in [*first, first + limit] {
-            let command = format!(r#"{{"id":1,"history":{{{fields},"from":"{from}","limit":{limit}}}}}"#);
-            self.ask(&[command], NEEDLE, limit);
-        }
+        let command = format!(
+            r#"{{"id":1,"history":{{{fields},"from":"{first}","limit":{MESSAGES},"current":true}}}}"#
+        );
+        self.ask(&[command], NEEDLE, MESSAGES);
         self.cluster.grid_bytes_read
     }
 

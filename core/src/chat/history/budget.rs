@@ -13,7 +13,7 @@ use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 
 /// Maximum number of blocks read for one answer, because all of them must be in memory at once. An answer that
-/// needs another block ends early with `more`.
+/// needs another block ends early with `more`. The edits of a page have their own limit.
 pub(crate) const BLOCKS_MAX: u32 = 24;
 
 /// Ends a read early instead of failing it, if the block that it lacks is beyond its budget.

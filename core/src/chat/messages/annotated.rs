@@ -19,7 +19,7 @@ use crate::wire::codec::Reader;
 use crate::wire::page::PageQuery;
 use crate::wire::rooms::Annotation;
 
-/// The blocks that a page leaves for its edits.
+/// Maximum blocks for a page's edits, besides those of its messages.
 const FOR_EDITS: usize = 8;
 /// Maximum different reactions shown for a message.
 const REACTIONS_SHOWN: usize = 32;
@@ -36,8 +36,7 @@ impl Chat {
         blocks: &mut dyn Blocks,
         answer: &mut dyn PutAnswer,
     ) -> Result<(), Unanswered> {
-        let paging =
-            Paging { blocks_max: BLOCKS_MAX - FOR_EDITS as u32, counted: Counted::Messages, ..paging };
+        let paging = Paging { blocks_max: BLOCKS_MAX, counted: Counted::Messages, ..paging };
         let left = answer.remaining() / 2;
         // Without edits and reactions the first attempt fits, so it needs no copy.
         if !self.may_have(id, HAS_PARTS) && self.legacy.annotations.len() == 0 {

@@ -106,9 +106,8 @@ fn answer_to(stored: &mut Stored, from: u64, limit: u32) -> Vec<u8> {
     reads::ask(stored, 1, from, limit);
     stored.settle();
 
-    let frames = frames_of(|effects| effects.append(&mut stored.effects));
-    let answer = frames.iter().find(|(_, frame)| frame.header.command() == Command::Answer);
-    answer.expect("it is answered").1.body().to_vec()
+    let answers = reads::answers_of(|effects| effects.append(&mut stored.effects));
+    answers.first().expect("it is answered").body().to_vec()
 }
 
 #[test]

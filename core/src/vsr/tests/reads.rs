@@ -120,9 +120,15 @@ fn few_waiting_reads_hold_large_buffers() {
 
 /// The ids of the queries that are answered, in order.
 fn answered_by(act: impl FnOnce(&mut Effects)) -> Vec<u128> {
-    let frames = frames_of(act);
-    let answers = frames.iter().filter(|(_, frame)| frame.header.command() == Command::Answer);
-    answers.map(|(_, frame)| frame.header.question_id()).collect()
+    answers_of(act).iter().map(|frame| frame.header.question_id()).collect()
+}
+
+pub(super) fn answers_of(act: impl FnOnce(&mut Effects)) -> Vec<Frame> {
+    let answer = |effect| match effect {
+        Effect::Send { frame, .. } if frame.header.command() == Command::Answer => Some(frame),
+        _ => None,
+    };
+    effects_of(act).into_iter().filter_map(answer).collect()
 }
 
 #[test]
