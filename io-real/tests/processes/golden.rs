@@ -10,6 +10,7 @@ mod keys;
 mod people;
 mod rooms;
 mod rows_on_disk;
+mod sector_maps;
 
 use std::io::Write;
 use std::net::SocketAddr;
