@@ -11,6 +11,8 @@
 //! While that task has nothing to do, a lone durable write goes through the [`ring`] instead. Later operations wait for it, as
 //! they would for the task, so there is still one flush at a time.
 //!
+//! A read of the grid goes straight to the workers and waits for no flush, unless a write of its bytes is in flight.
+//!
 //! The grid grows by whole steps, before the write that needs them. A full disk refuses that write or a later one.
 
 mod blocking;
@@ -20,6 +22,8 @@ mod fault_log;
 mod files;
 mod identity;
 pub mod platform;
+#[cfg(target_os = "linux")]
+mod read_ring;
 mod reader;
 #[cfg_attr(not(target_os = "linux"), path = "no_ring.rs")]
 mod ring;
@@ -66,6 +70,11 @@ pub struct Disk {
     batch: Vec<DiskOp>,
     commits: Arc<Commits>,
     ring: Option<Ring>,
+    /// The bytes of the last write that was given to the ring.
+    ring_span: Option<Span>,
+    /// `None` once the file is being closed.
+    workers: Option<Workers>,
+    grid_offset: u64,
     is_closing: bool,
 }
 
@@ -102,6 +111,8 @@ struct Queue {
     /// What precedes them: a write that the ring did not complete, or the ring of a file that is being closed.
     unfinished: Option<(Write, io::Result<usize>)>,
     ring: Option<Ring>,
+    /// The bytes of the writes that are queued here or that the running task has taken, oldest first.
+    writes: Vec<Span>,
     /// The task is queued or running.
     is_started: bool,
     is_closing: bool,
@@ -185,10 +196,18 @@ impl Disk {
         // If the length is unknown, the whole file is allocated again, which changes nothing.
         let len = file.metadata().map_or(0, |data| data.len());
         let workers = Workers::new(Arc::clone(&file), done.clone(), Arc::clone(&log), workers::THREADS);
-        let open = Mutex::new(Some((Growing { file, grid, len, log: Arc::clone(&log) }, workers)));
+        let open = Mutex::new(Some((Growing { file, grid, len, log: Arc::clone(&log) }, workers.clone())));
         let (queue, closed, span) = (Mutex::default(), Condvar::new(), tracing::Span::current());
         let commits = Arc::new(Commits { queue, closed, open, done, log, span });
-        Self { batch: Vec::new(), commits, ring: None, is_closing: false }
+        Self {
+            batch: Vec::new(),
+            commits,
+            ring: None,
+            ring_span: None,
+            workers: Some(workers),
+            grid_offset: grid.offset,
+            is_closing: false,
+        }
     }
 
     /// Whether [`Self::use_ring`] can work for this file and, if not, why.
@@ -202,6 +221,7 @@ impl Disk {
         let file =
             open.as_ref().map(|(growing, _)| Arc::clone(&growing.file)).ok_or(io::ErrorKind::NotFound)?;
         self.ring = Some(Ring::new(file, registry, token)?);
+        self.workers.iter().for_each(Workers::use_ring);
         Ok(())
     }
 
@@ -211,6 +231,7 @@ impl Disk {
 
     /// Hands over the operations of this turn, unless they must wait for the ring.
     pub fn turn_ended(&mut self) {
+        self.start_reads();
         if self.batch.is_empty() || self.ring.as_ref().is_some_and(Ring::is_busy) {
             return;
         }
@@ -223,6 +244,30 @@ impl Disk {
         if !self.batch.is_empty() {
             self.hand_over(None);
         }
+    }
+
+    /// Gives the workers the batch's reads of the grid that conflict with no earlier write.
+    fn start_reads(&mut self) {
+        let grid_offset = self.grid_offset;
+        let reads_grid = |op: &DiskOp| matches!(op, DiskOp::Read { offset, .. } if *offset >= grid_offset);
+        let Some(workers) = self.workers.as_ref().filter(|_| self.batch.iter().any(reads_grid)) else {
+            return;
+        };
+
+        // A write leaves this list only after it has ended or reached the workers, which are checked later.
+        let mut writes = self.commits.lock().writes.clone();
+        writes.extend(self.ring_span.filter(|_| self.ring.as_ref().is_some_and(Ring::is_busy)));
+
+        for op in std::mem::take(&mut self.batch) {
+            let span = Span::of(&op);
+            if reads_grid(&op) && !writes.iter().any(|write| write.conflicts(&span)) {
+                self.batch.extend(workers.try_submit(op));
+            } else {
+                writes.extend(span.writes.then_some(span));
+                self.batch.push(op);
+            }
+        }
+        workers.wake();
     }
 
     /// The batch's only flush, if it is that of a write which has nothing to wait for and does not grow the file.
@@ -244,6 +289,7 @@ impl Disk {
         let DiskOp::Write { token, offset, data, .. } = self.batch.remove(at) else {
             unreachable!("checked")
         };
+        self.ring_span = Some(span);
         Some(Write { token, offset, data })
     }
 
@@ -255,6 +301,8 @@ impl Disk {
     fn hand_over(&mut self, unfinished: Option<(Write, io::Result<usize>)>) {
         self.commits.done.register(&self.batch);
         let mut queue = self.commits.lock();
+        queue.writes.extend(self.ring_span.filter(|_| unfinished.is_some()));
+        queue.writes.extend(self.batch.iter().map(Span::of).filter(|span| span.writes));
         queue.ops.append(&mut self.batch);
         queue.unfinished = queue.unfinished.take().or(unfinished);
         queue.ring = self.ring.take_if(|_| self.is_closing);
@@ -299,6 +347,7 @@ impl Disk {
 
     fn begin_close(&mut self) {
         if !std::mem::replace(&mut self.is_closing, true) {
+            self.workers = None;
             self.hand_over(None);
         }
     }
@@ -325,6 +374,7 @@ impl Task for Commits {
         // All turns that ended since the last run share the flush.
         let (ops, is_last, has_failed) = (std::mem::take(&mut queue.ops), queue.is_closing, queue.has_failed);
         let (unfinished, ring) = (queue.unfinished.take(), queue.ring.take());
+        let writes = queue.writes.len();
         drop(queue);
         let unfinished = ring.and_then(|mut ring| ring.wait()).or(unfinished);
         unfinished.iter().for_each(|(write, _)| self.done.register_token(write.token));
@@ -345,6 +395,7 @@ impl Task for Commits {
         }
         drop(open);
         let mut queue = self.lock();
+        queue.writes.drain(..writes);
         if is_last {
             queue.is_closed = true;
             self.closed.notify_all();

@@ -3,7 +3,7 @@
 //! Invariant: operations on the same bytes are carried out in order of submission, unless both only read.
 //!
 //! Queued operations on adjacent bytes form one *row*: one system call, one disk request and one wake-up of the event
-//! loop. Those fixed costs exceed the cost of transferring a block.
+//! loop. Those fixed costs exceed the cost of transferring a block. With io_uring, short reads form a row wherever they are.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -24,13 +24,17 @@ use super::{Failed, guarded, platform, write};
 pub(super) const THREADS: usize = 3;
 /// The most operations in a row. A commit that reaches the disk after a row waits for all of it.
 const ROW_MAX: usize = 8;
+/// The most reads in a row that is scattered over the file.
+pub(super) const SCATTERED_MAX: usize = 32;
+/// The most bytes of a read in a scattered row.
+const SHORT_READ_MAX: usize = 16 * 1024;
 
 /// Bytes of the file that an operation touches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Span {
     from: u64,
     to: u64,
-    writes: bool,
+    pub(super) writes: bool,
 }
 
 impl Span {
@@ -77,16 +81,37 @@ struct State {
     looking: usize,
     /// Rows that are being carried out.
     running: usize,
+    /// Threads that wait for `ended`. A notification is a system call even if there are none.
+    waiters: usize,
+    /// Short reads form scattered rows.
+    uses_ring: bool,
     /// A worker panicked, so an operation may have been left half done.
     has_failed: bool,
 }
 
+fn is_short_read(op: &DiskOp) -> bool {
+    matches!(op, DiskOp::Read { into, .. } if into.len() <= SHORT_READ_MAX)
+}
+
 impl State {
-    /// The oldest operation that is `wanted`, and those of its kind that follow it in the file. Queued operations never
+    fn leaves_free(&self, span: Span) -> bool {
+        !self.has_failed && !self.busy.iter().any(|busy| busy.conflicts(&span))
+    }
+
+    /// The oldest operation that is `wanted`, and those of its kind that can share its row. Queued operations never
     /// conflict, so they may leave the queue in any order.
     fn take_row(&mut self, wanted: impl Fn(&DiskOp) -> bool) -> Vec<DiskOp> {
         let first = self.queue.iter().position(wanted);
         let mut row = Vec::from_iter(first.and_then(|at| self.queue.remove(at)));
+        if self.uses_ring && row.first().is_some_and(is_short_read) {
+            while row.len() < SCATTERED_MAX
+                && let Some(at) = self.queue.iter().position(is_short_read)
+            {
+                row.extend(self.queue.remove(at));
+            }
+            return row;
+        }
+
         while let Some(last) = row.last().filter(|_| row.len() < ROW_MAX) {
             let end = Span::of(last).to;
             let follows = |op: &DiskOp| discriminant(op) == discriminant(last) && Span::of(op).from == end;
@@ -97,8 +122,8 @@ impl State {
     }
 }
 
-/// The workers of one file. Only its commit task submits operations.
-#[derive(Debug)]
+/// The workers of one file. Only its commit task submits writes.
+#[derive(Clone, Debug)]
 pub(super) struct Workers {
     shared: Arc<Shared>,
 }
@@ -118,6 +143,25 @@ impl Workers {
         Ok(())
     }
 
+    /// Registers an operation for completion and queues it, or returns it if it would have to wait.
+    pub(super) fn try_submit(&self, op: DiskOp) -> Option<DiskOp> {
+        let span = Span::of(&op);
+        let mut state = self.shared.lock();
+        if !state.leaves_free(span) {
+            return Some(op);
+        }
+
+        self.shared.done.register(std::slice::from_ref(&op));
+        state.busy.push(span);
+        state.queue.push_back(op);
+        None
+    }
+
+    /// Lets short reads use io_uring.
+    pub(super) fn use_ring(&self) {
+        self.shared.lock().uses_ring = true;
+    }
+
     /// Starts the queued operations.
     pub(super) fn wake(&self) {
         self.shared.wake_one(self.shared.lock());
@@ -125,8 +169,7 @@ impl Workers {
 
     /// Whether they work, and no operation that conflicts with `span` is in flight.
     pub(super) fn leave_free(&self, span: Span) -> bool {
-        let state = self.shared.lock();
-        !state.has_failed && !state.busy.iter().any(|busy| busy.conflicts(&span))
+        self.shared.lock().leaves_free(span)
     }
 
     /// Returns once no operation that conflicts with `span` is in flight.
@@ -144,7 +187,9 @@ impl Workers {
         let _ = guarded(&self.shared.span, || self.shared.wait_while_any(|_| true).map(drop));
         let mut state = self.shared.lock();
         state.queue.clear();
-        drop(self.shared.ended.wait_while(state, |state| state.running > 0));
+        while state.running > 0 {
+            state = self.shared.wait(state);
+        }
     }
 }
 
@@ -171,6 +216,14 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Waits until a row may have ended.
+    fn wait<'a>(&self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+        state.waiters += 1;
+        state = self.ended.wait(state).unwrap_or_else(PoisonError::into_inner);
+        state.waiters -= 1;
+        state
+    }
+
     /// Starts one task if work is queued that none is about to take. That task starts the next.
     fn wake_one(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         if !state.queue.is_empty() && state.looking == 0 && state.tasks < self.tasks_max {
@@ -188,11 +241,7 @@ impl Shared {
         let mut state = self.lock();
         while !state.has_failed && state.busy.iter().any(&blocks) {
             let row = state.take_row(|op| blocks(&Span::of(op)));
-            state = if row.is_empty() {
-                self.ended.wait(state).unwrap_or_else(PoisonError::into_inner)
-            } else {
-                self.complete(state, row)
-            };
+            state = if row.is_empty() { self.wait(state) } else { self.complete(state, row) };
         }
         if state.has_failed { Err(Failed) } else { Ok(state) }
     }
@@ -220,17 +269,17 @@ impl Shared {
             let at = state.busy.iter().position(|busy| *busy == span).expect("it is in flight");
             state.busy.swap_remove(at);
         }
-        self.ended.notify_all();
+        if state.waiters > 0 {
+            self.ended.notify_all();
+        }
         state
     }
 }
 
 /// Whatever one call for the row leaves undone is retried singly, so each operation fails only for its own bytes.
 fn carry_out(file: &File, mut row: Vec<DiskOp>, log: &FaultLog) -> Vec<Completion> {
-    let from = Span::of(&row[0]).from;
-    let done_until = from + at_once(file, from, &mut row).unwrap_or(0) as u64;
-    let complete = |op: DiskOp| {
-        let is_done = Span::of(&op).to <= done_until;
+    let is_done = attempt(file, &mut row);
+    let complete = |(op, is_done): (DiskOp, bool)| {
         Some(match op {
             DiskOp::Read { token, into, .. } if is_done => (token, Ok(Some(into.seal()))),
             DiskOp::Read { token, offset, mut into } => {
@@ -251,7 +300,23 @@ fn carry_out(file: &File, mut row: Vec<DiskOp>, log: &FaultLog) -> Vec<Completio
             DiskOp::Sync { .. } => return None,
         })
     };
-    row.into_iter().filter_map(complete).collect()
+    row.into_iter().zip(is_done).filter_map(complete).collect()
+}
+
+/// Tries a row with one call. Returns which of its operations are done.
+fn attempt(file: &File, row: &mut [DiskOp]) -> [bool; SCATTERED_MAX] {
+    let mut is_done = [false; SCATTERED_MAX];
+    assert!(row.len() <= is_done.len(), "no row is longer");
+
+    if row.windows(2).all(|pair| Span::of(&pair[0]).to == Span::of(&pair[1]).from) {
+        let from = Span::of(&row[0]).from;
+        let done_until = from + at_once(file, from, row).unwrap_or(0) as u64;
+        is_done.iter_mut().zip(row).for_each(|(is_done, op)| *is_done = Span::of(op).to <= done_until);
+    } else {
+        #[cfg(target_os = "linux")]
+        super::read_ring::read_all(file, row, &mut is_done);
+    }
+    is_done
 }
 
 /// Reads or writes a row of several operations with one call. Returns the number of bytes transferred.
@@ -343,6 +408,24 @@ mod tests {
             read,
             [(0, 0), (1, 1), (2, 2), (3, 0)].map(|(at, fill)| (at, Ok(Some(vec![fill; BLOCK]))))
         );
+    }
+
+    #[test]
+    fn scattered_reads_share_a_row_and_each_fails_for_its_own_bytes() {
+        let ops = Ops::new();
+        let file = file_of(4);
+        outcomes(&file, vec![ops.write(1), ops.write(2), ops.write(3)]);
+
+        let queue = [ops.read(3), ops.write(0), ops.read(9), ops.read(1)].into();
+        let mut row = State { queue, uses_ring: true, ..State::default() }.take_row(|_| true);
+        #[cfg(target_os = "linux")]
+        let has_ring = io_uring::IoUring::new(1).is_ok();
+        #[cfg(not(target_os = "linux"))]
+        let has_ring = false;
+        assert_eq!(attempt(&file, &mut row)[..3], [has_ring, false, has_ring]);
+
+        let filled = |fill| Ok(Some(vec![fill; BLOCK]));
+        assert_eq!(outcomes(&file, row), [(3, filled(3)), (9, Err(DiskError::Read)), (1, filled(1))]);
     }
 
     /// Without threads, a read never ends: it stands for workers that are all busy with slow reads.

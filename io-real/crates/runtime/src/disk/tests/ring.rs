@@ -109,3 +109,28 @@ fn opening_waits_for_a_lock_that_is_about_to_be_released() {
     disk.close();
     assert!(opening.join().unwrap());
 }
+
+/// The commit task waits for a lock, as it would for a slow flush.
+#[test]
+fn a_read_of_the_grid_passes_a_flush_but_no_write_of_its_bytes() {
+    let mut bench = Bench::new("passing", Mode::Buffered);
+    assert_eq!(bench.write(GRID.offset_of(1), 1, false), Ok(()));
+    let mut disk = bench.disk.take().unwrap();
+    let commits = Arc::clone(&disk.commits);
+    let held = commits.open.lock().unwrap();
+    disk.submit(bench.write_op(9, GRID.offset_of(2), 2, true));
+    disk.turn_ended();
+
+    for block in [2, 3] {
+        let mut into = bench.pool.draft(BLOCK).unwrap();
+        into.resize(BLOCK);
+        disk.submit(DiskOp::Read { token: Token(block), offset: GRID.offset_of(block), into });
+    }
+    disk.turn_ended();
+    assert!(matches!(completions(&mut disk, &mut bench.poll, 1)[..], [(Token(3), Ok(Some(_)))]));
+
+    drop(held);
+    let done = completions(&mut disk, &mut bench.poll, 2);
+    let (_, read) = done.iter().find(|(token, _)| *token == Token(2)).unwrap();
+    assert_eq!(read.as_ref().unwrap().as_deref(), Some(&[2; BLOCK][..]));
+}
