@@ -49,7 +49,7 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::directory::balancer::{Action, finish};
+    use crate::directory::balancer::{Action, finish, forecast};
     use crate::directory::testing::{cluster, recover};
     use crate::directory::{Change, NodeState, Sighting};
 
@@ -84,5 +84,21 @@ mod tests {
         let down = |silent| Sighting { silent, ..Sighting::default() };
         assert!(!is_removed(&directory, down(DEAD_AFTER / 2)));
         assert!(is_removed(&directory, down(DEAD_AFTER)));
+    }
+
+    #[test]
+    fn a_forecast_assumes_that_a_node_gives_its_abandoned_files_up() {
+        let (mut directory, _) = cluster(&["", "", ""], 1);
+        directory.apply(&Change::Extend).unwrap();
+        let serves = recover(&mut directory, ShardId(1), 1);
+        directory.apply(&Change::SetNodeState { node: NODE, state: NodeState::Retiring }).unwrap();
+        directory.shards.values_mut().for_each(|shard| shard.replicas.retain(|it| it.node != NODE));
+        directory.apply(&serves).unwrap();
+
+        let mut observed = Observed::default();
+        observed.nodes.insert(NODE, running(directory.version - 1));
+        let (_, after, _) = forecast(&directory, &observed, 1);
+
+        assert_eq!(after.nodes[&NODE].state, NodeState::Removed);
     }
 }

@@ -22,6 +22,9 @@ pub fn forecast(directory: &Directory, observed: &Observed, most: usize) -> (Vec
         };
         let moving: Vec<ShardId> = directory.shards.values().filter(ends).map(|shard| shard.id).collect();
         moving.into_iter().for_each(|shard| end_move(&mut directory, &mut observed, shard));
+
+        // A node's removal waits until the node has applied all changes.
+        observed.nodes.values_mut().for_each(|node| node.report.version = directory.version);
         let Some(step) = plan(&directory, &observed).next else { break };
         match &step.action {
             Action::Change(change) => directory.apply(change).expect("the balancer makes valid changes"),
