@@ -65,8 +65,8 @@ impl Phase {
         match self {
             // Opening a socket blocks, which would add to the latency of a concurrent operation.
             Self::ConnectBackends | Self::ConnectBystander | Self::OpenApp => 1,
-            Self::Pages | Self::Inboxes | Self::Filler => 2 * backends,
-            Self::Markers | Self::Create | Self::Delete => 8 * backends,
+            Self::Filler => 2 * backends,
+            Self::Pages | Self::Inboxes | Self::Markers | Self::Create | Self::Delete => 8 * backends,
             Self::History | Self::Unread | Self::OneOpenRoom | Self::OpenRooms | Self::PrivateRooms => {
                 64 * backends
             }
