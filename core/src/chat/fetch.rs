@@ -136,14 +136,14 @@ impl Chat {
 
         self.reserve_use(&mut source, action);
         if let (Some(id), Action::Read(_, marker)) = (id, *action)
-            && let Some(seq) = marker.as_unresolved().and_then(|it| it.seq)
+            && let Some(wanted) = marker.as_unresolved().filter(|it| it.seq.is_some())
             // A refused marker does not move, so a client could repeat its read of history without end.
             && guard.and_then(|guard| guard.epoch).is_none_or(|epoch| epoch == self.room_row(id).epoch)
         {
             let member = self.standing(&mut source, id, user);
             source.check()?;
             if let Some(member) = member {
-                self.fetch_marker_counts(id, user, &member.row, seq, blocks)?;
+                self.fetch_marker_counts(id, user, &member.row, wanted, blocks)?;
             }
             source = Source::fetching(blocks, rows);
         }

@@ -5,6 +5,7 @@ use tigerchat_core::edge::EdgeTimeouts;
 use tigerchat_core::wire::frame::Command;
 
 use super::{harness, harness_of_release, restart_from_checkpoint, team, upgrade};
+use crate::support::cluster::Cluster;
 use crate::support::gateway::{Harness, limits};
 use crate::support::users::User;
 
@@ -69,7 +70,7 @@ fn a_marker_is_resolved_from_entries_on_disk() {
 
 /// The blocks that all replicas have read for queries and ops.
 fn block_reads(harness: &Harness) -> u64 {
-    (0..3).map(|at| harness.cluster.replica(at).cache_usage().misses).sum()
+    (0..harness.cluster.nodes.len()).map(|at| harness.cluster.replica(at).cache_usage().misses).sum()
 }
 
 /// Empties the replicas' caches, and loads only the rows that the user's markers need. Returns [`block_reads`].
@@ -136,6 +137,33 @@ fn an_op_reads_history_only_for_a_marker_of_the_rooms_epoch() {
 
     assert_eq!(mark(harness, &mut bob, json!({"seq": seq})).unread, 10);
     assert!(block_reads(harness) > before);
+}
+
+/// A damaged block that an op needs would stop the replica, and again at each start.
+#[test]
+fn an_op_of_a_single_replica_reads_no_block_of_history() {
+    let harness = &mut Harness::on(Cluster::new(1).upgraded());
+    let (mut ada, mut bob) = team(harness);
+    let seq = mixed_entries(harness, &mut ada, &mut bob);
+    let before = evict_history(harness, &mut bob);
+
+    harness.cluster.lost.push(Command::Query);
+    harness.send(1, bob.connection, &json!({"id": 100, "read": {"room": "team", "seq": seq}}).to_string());
+    harness.pass(20);
+    assert_eq!(block_reads(harness), before);
+
+    harness.cluster.lost.clear();
+    harness.pass(1_000);
+    assert_eq!(replies(harness, &bob)[0]["read"]["unread"], 10);
+}
+
+#[test]
+fn a_single_replica_resolves_a_marker_from_entries_in_memory() {
+    let harness = &mut Harness::on(Cluster::with_slots(1, 128).upgraded());
+    let (mut ada, mut bob) = team(harness);
+    let seq = mixed_entries(harness, &mut ada, &mut bob);
+
+    assert_eq!(mark(harness, &mut bob, json!({"seq": seq})), Marked { unread: 10, queries: 0 });
 }
 
 #[test]

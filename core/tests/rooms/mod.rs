@@ -81,9 +81,10 @@ pub(crate) fn restart_from_checkpoint(harness: &mut Harness) {
     }
     harness.pass(100);
     let state = harness.cluster.state(0);
-    assert!((1..3).all(|at| harness.cluster.state(at) == state));
-    (0..3).for_each(|at| harness.cluster.crash(at));
-    (0..3).for_each(|at| harness.cluster.start(at));
+    let voters = harness.cluster.formats.len();
+    assert!((1..voters).all(|at| harness.cluster.state(at) == state));
+    (0..voters).for_each(|at| harness.cluster.crash(at));
+    (0..voters).for_each(|at| harness.cluster.start(at));
     harness.pass(2_000);
-    assert!((0..3).all(|at| harness.cluster.state(at) == state));
+    assert!((0..voters).all(|at| harness.cluster.state(at) == state));
 }

@@ -129,7 +129,7 @@ impl Harness {
             cluster: CLUSTER,
             edge: EdgeId(id),
             shard: SHARD,
-            replicas: (0..3).map(ReplicaId).collect(),
+            replicas: (0..3).take(self.cluster.formats.len()).map(ReplicaId).collect(),
             tokens: vec![token],
             demo: true,
             limits,

@@ -6,7 +6,7 @@
 use crate::chat::answer::{begin, refuse};
 use crate::chat::ids::{RoomId, Seq};
 use crate::chat::rows::key_of;
-use crate::chat::tables::{MemberRow, records};
+use crate::chat::tables::{MemberRow, number, records};
 use crate::chat::{Chat, Turn, history};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
@@ -109,9 +109,10 @@ impl Chat {
         id: RoomId,
         user: &str,
         row: &MemberRow,
-        seq: u64,
+        wanted: UnresolvedMarker,
         blocks: &mut dyn Blocks,
     ) -> Result<(), Unanswered> {
+        let seq = wanted.seq.expect("a marker without a sequence has the room's totals");
         let position = self.entry_at(id, Seq(seq)).position.0;
         let moves = row.role().is_member() && position > row.read.get();
         let is_retained = (self.first(id) - 1..=self.room_row(id).head).contains(&position);
@@ -128,6 +129,10 @@ impl Chat {
             return Ok(());
         } else if self.marker_needs_history(id, row, seq) {
             let next = position + 1;
+            if wanted.avoids_blocks && !self.forest.is_in_interval(number(&self.forest, id), next) {
+                return Ok(());
+            }
+
             let mut entries = history::ascending(self, id, next, next.max(row.last_own.get()), FETCHED_MAX);
             history::read(self, &mut entries, blocks, |record| {
                 subtract_entry(&mut marker, user, record, &records::event(&self.forest, record)?);

@@ -18,8 +18,12 @@ impl Call<'_> {
         let can_wait = seq.is_some() && !client.cursors.subscriptions.is_empty();
         let known_op = client.floors.of(self.upstream.id).max(self.upstream.feed.last_seen());
         let timeout = u64::try_from(self.env.timeouts.read.as_nanos()).unwrap_or(u64::MAX);
-        let marker =
-            UnresolvedMarker { seq, known_op, deadline: self.env.now.wall.0.saturating_add(timeout) };
+        let marker = UnresolvedMarker {
+            seq,
+            known_op,
+            deadline: self.env.now.wall.0.saturating_add(timeout),
+            avoids_blocks: self.upstream.session.replicas().len() == 1,
+        };
         let guard = Guard { epoch: self.conditions.epoch, ..Guard::default() };
         let what = Waiting::Reply(self.to.method);
 

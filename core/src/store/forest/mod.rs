@@ -382,6 +382,11 @@ impl Forest {
         self.tree.records().saturating_sub(self.tree.dead)
     }
 
+    /// Whether the current interval has added this record, so that every replica has it in memory.
+    pub(crate) fn is_in_interval(&self, room: u32, seq: u64) -> bool {
+        self.active.first(room).is_some_and(|first| first <= seq)
+    }
+
     /// A read view of history. Bound a [page](super::history::reader::Page) by [`Self::first`] and
     /// the room's head.
     #[must_use]

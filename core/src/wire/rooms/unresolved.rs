@@ -5,6 +5,9 @@
 
 use super::Marker;
 
+/// The flag beside the known op that encodes [`UnresolvedMarker::avoids_blocks`].
+const AVOIDS_BLOCKS: u64 = 1 << 63;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnresolvedMarker {
     /// `None` stands for the room's head.
@@ -13,6 +16,8 @@ pub(crate) struct UnresolvedMarker {
     pub(crate) known_op: u64,
     /// The Unix nanoseconds after which the head may have messages that the client did not mean.
     pub(crate) deadline: u64,
+    /// The op must read no block of history for this marker. A replica without peers would stop at a damaged block.
+    pub(crate) avoids_blocks: bool,
 }
 
 impl Marker {
@@ -23,12 +28,19 @@ impl Marker {
 
     pub(crate) fn as_unresolved(self) -> Option<UnresolvedMarker> {
         let seq = (self.seq != u64::MAX).then_some(self.seq);
-        (self.epoch == 0).then_some(UnresolvedMarker { seq, known_op: self.ordinal, deadline: self.own })
+        (self.epoch == 0).then_some(UnresolvedMarker {
+            seq,
+            known_op: self.ordinal & !AVOIDS_BLOCKS,
+            deadline: self.own,
+            avoids_blocks: self.ordinal & AVOIDS_BLOCKS != 0,
+        })
     }
 }
 
 impl UnresolvedMarker {
     pub(crate) fn encoded(self) -> Marker {
-        Marker { epoch: 0, seq: Marker::seq_or_head(self.seq), ordinal: self.known_op, own: self.deadline }
+        let flag = if self.avoids_blocks { AVOIDS_BLOCKS } else { 0 };
+        let ordinal = self.known_op.min(!AVOIDS_BLOCKS) | flag;
+        Marker { epoch: 0, seq: Marker::seq_or_head(self.seq), ordinal, own: self.deadline }
     }
 }
