@@ -107,6 +107,7 @@ fn a_marker_in_a_received_page_causes_no_query_and_reads_no_history() {
             assert_eq!(mark(harness, &mut bob, json!({"seq": seq})), Marked { unread, queries: 0 });
         }
         assert_eq!(block_reads(harness), before, "{method}");
+        assert!(harness.edge(1).marker_cache_hits() >= 5, "{method}");
     }
 }
 
@@ -189,6 +190,7 @@ fn a_page_of_a_deleted_room_does_not_count_in_its_successor() {
     ada.send_many(harness, "team", "new", 5);
     assert_eq!(mark(harness, &mut bob, json!({"seq": 4})), Marked { unread: 2, queries: 1 });
     assert_eq!(mark(harness, &mut bob, json!({"seq": 5})), Marked { unread: 1, queries: 0 });
+    assert_eq!(harness.edge(1).marker_cache_misses(), 1, "the page is forgotten");
 }
 
 #[test]

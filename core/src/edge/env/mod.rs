@@ -75,6 +75,9 @@ pub(crate) struct Env {
     pub(crate) refusals: [u64; REGISTRY.len()],
     /// Refusals of the id of a later fork. They are counted through a shared reference.
     pub(crate) later_history_refusals: AtomicU64,
+    /// Markers with a sequence that one of their connection's pages has resolved, and those that none has.
+    pub(crate) marker_cache_hits: u64,
+    pub(crate) marker_cache_misses: u64,
     /// In a simulation that traces the admission of commands, the largest budget of a session.
     pub(crate) traced_budget: Option<usize>,
     lineage: Lineage,
@@ -107,6 +110,8 @@ impl Env {
             request_latency: Histogram::default(),
             refusals: [0; REGISTRY.len()],
             later_history_refusals: AtomicU64::new(0),
+            marker_cache_hits: 0,
+            marker_cache_misses: 0,
             traced_budget: None,
             lineage: Lineage::default(),
             aligns_ticks: false,

@@ -27,7 +27,11 @@ impl Call<'_> {
         let guard = Guard { epoch: self.conditions.epoch, ..Guard::default() };
         let what = Waiting::Reply(self.to.method);
 
-        match seq.and_then(|seq| client.cursors.pages.marker(self.subject(), seq)) {
+        let cached = seq.and_then(|seq| client.cursors.pages.marker(self.subject(), seq));
+        self.env.marker_cache_hits += u64::from(cached.is_some());
+        self.env.marker_cache_misses += u64::from(cached.is_none() && seq.is_some());
+
+        match cached {
             // Even an empty guard is sent. After a refusal, it shows that no query has been tried.
             Some(resolved) => self.submit_for(what, (Action::Read(self.subject(), resolved), Some(guard)))?,
             None => self.submit(Action::Read(self.subject(), marker.encoded()), guard)?,

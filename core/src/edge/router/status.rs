@@ -57,6 +57,20 @@ impl Edge {
         self.env.later_history_refusals.load(core::sync::atomic::Ordering::Relaxed)
     }
 
+    /// The read markers that were resolved from the counts of a page.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn marker_cache_hits(&self) -> u64 {
+        self.env.marker_cache_hits
+    }
+
+    /// The read markers whose sequence was in no remembered page.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn marker_cache_misses(&self) -> u64 {
+        self.env.marker_cache_misses
+    }
+
     /// Readiness: the session is registered, the primary is reachable and has a quorum, the feed has
     /// started, the revocations are loaded, and the edge is not draining. With a directory, one shard
     /// that answers is enough.

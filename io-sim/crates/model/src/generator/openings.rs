@@ -87,6 +87,9 @@ fn conversation(script: &mut Writer<'_>) {
     script.user(bob, "publish", json!({"mentions": [cy]}));
     script.user(bob, "edit", json!({"seq": CURRENT, "mentions": [cy, dee], "epoch": CURRENT}));
     script.user(cy, "react", json!({"seq": CURRENT, "emoji": EMOJIS[2]}));
+
+    // The edge resolves the marker from the page's counts.
+    script.user(dee, "history", json!({}));
     script.user(dee, "read", json!({"seq": CURRENT}));
     script.user(ada, "publish", json!({"parent": CURRENT}));
 
