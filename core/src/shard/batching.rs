@@ -4,7 +4,8 @@
 //! request that has only subscribers' read markers.
 //!
 //! A batch costs signatures and flushes however small it is. On a local network one small batch is therefore in flight
-//! while the next collects. Over a long distance, small batches are spread evenly over the round trip.
+//! while the next collects. Over a long distance, small batches are spread evenly over the round trip. A busy edge
+//! keeps a second request in flight, so that it has commands in every entry.
 
 use core::time::Duration;
 

@@ -384,7 +384,8 @@ impl Session {
         }
 
         let spacing = || batching::spacing(least, self.reply_time, self.window as u32);
-        let spaced = self.sent.back().map(|last| last.sent.after(spacing()));
+        let spaced =
+            self.sent.back().filter(|_| !self.is_second_due()).map(|last| last.sent.after(spacing()));
         let is_deferred = filling.deferred == filling.waiters.len();
         spaced.max(is_deferred.then(|| filling.since.after(least * DEFERRAL)))
     }

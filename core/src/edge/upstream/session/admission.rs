@@ -18,6 +18,8 @@ use crate::wire::rooms::Guarded;
 const FIRST_TURN_MULTIPLE: usize = 2;
 /// The budget does not split requests of up to this many commands, because each request costs signatures.
 const UNSPLIT_COMMANDS: usize = 128;
+/// A request of this many commands does not wait for a single request in flight.
+const SECOND_REQUEST_COMMANDS: usize = 16;
 
 /// What a request takes from the budget.
 #[derive(Clone, Copy, Debug, Default)]
@@ -143,6 +145,13 @@ impl Session {
         self.budget.commands().map_or(usize::MAX, |budget| budget.div_ceil(2).max(UNSPLIT_COMMANDS))
     }
 
+    /// Whether the request being filled follows the only one in flight at once. A request waits for one entry and commits
+    /// in the next, so with a single request in flight the edge would miss every other entry.
+    pub(super) fn is_second_due(&self) -> bool {
+        let commands = self.filling.as_ref().map_or(0, |filling| filling.waiters.len());
+        self.sent.len() == 1 && self.backlog.is_empty() && commands >= SECOND_REQUEST_COMMANDS
+    }
+
     /// Whether the request being filled leaves however small it is, because the budget keeps it from growing.
     pub(super) fn is_filling_due(&self) -> bool {
         let Some(filling) = self.filling.as_ref().filter(|_| !self.backlog.is_empty()) else { return false };
@@ -152,5 +161,35 @@ impl Session {
         is_large(filling.charge)
             || (filling.charge.is_urgent
                 && self.sent.iter().all(|request| !request.charge.is_urgent || is_large(request.charge)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::time::Duration;
+
+    use super::*;
+    use crate::edge::config::EdgeLimits;
+    use crate::edge::env::Env;
+    use crate::io::EdgeEffects;
+    use crate::wire::chat::Command;
+
+    #[test]
+    fn enough_commands_leave_as_a_second_request_but_not_as_a_third() {
+        let env = Env::for_tests(EdgeLimits::for_shard(4096, 4));
+        let mut session = Session::new(&env, env.config.shard, &env.config.replicas);
+        session.session = 1;
+        session.timeouts.batch = Duration::from_millis(10);
+
+        let open = Command::RoomOpen { tenant: TenantId(1), room: "general", user: "ada" }.into();
+        let waiter = Waiter { connection: ConnectionId(1), id: 1, what: Waiting::Join };
+        let in_flight = [1, SECOND_REQUEST_COMMANDS - 1, 1, SECOND_REQUEST_COMMANDS].map(|commands| {
+            for _ in 0..commands {
+                assert!(session.push(&open, waiter, env.now.mono, &env.pool));
+            }
+            session.turn_ended(env.now.mono, &env.pool, &mut EdgeEffects::new());
+            session.in_flight()
+        });
+        assert_eq!(in_flight, [1, 1, 2, 2]);
     }
 }
