@@ -6,6 +6,10 @@
 use alloc::vec::Vec;
 
 use super::put_at;
+use crate::prefetch::prefetch;
+
+/// Sifting down prefetches the level at which a position has this many descendants.
+const DESCENDANTS: usize = 8;
 
 /// The order of eviction: by a key's time, and then by its first use.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,11 +75,19 @@ impl AuthorHeap {
         }
 
         while let Some(child) = self.older_child(at).filter(|child| self.ages[*child] < age) {
+            self.prefetch_descendants(child);
             self.put(at, self.ages[child]);
             at = child;
         }
 
         self.put(at, age);
+    }
+
+    fn prefetch_descendants(&self, at: usize) {
+        let first = (at + 1) * DESCENDANTS - 1;
+        if let Some(ages) = self.ages.get(first..first + DESCENDANTS) {
+            prefetch(ages);
+        }
     }
 
     fn older_child(&self, parent: usize) -> Option<usize> {

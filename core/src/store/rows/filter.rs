@@ -3,6 +3,8 @@
 use alloc::boxed::Box;
 use alloc::vec;
 
+use crate::prefetch::prefetch;
+
 /// With [`PROBES`] probes, about one in a hundred absent keys passes.
 const BITS_PER_KEY: usize = 10;
 const PROBES: u32 = 6;
@@ -51,6 +53,11 @@ pub(super) fn build(hashes: &[u64]) -> Box<[u8]> {
     let mut filter = vec![0; bytes];
     hashes.iter().flat_map(|hash| probes(*hash, bytes)).for_each(|bit| bit.set(&mut filter));
     filter.into()
+}
+
+/// Prefetches what [`passes`] reads.
+pub(super) fn prefetch_probes(filter: &[u8], hash: u64) {
+    probes(hash, filter.len()).filter_map(|bit| filter.get(bit.byte)).for_each(prefetch);
 }
 
 pub(super) fn passes(filter: &[u8], hash: u64) -> bool {

@@ -25,6 +25,8 @@ const WINDOW: usize = 128;
 const DEAD_BLOCKS_MAX: usize = 32;
 /// The most bytes of a block that are read without the rest. Only a whole block allows a binary search.
 const PART_MAX: usize = 4 * PAYLOAD;
+/// The runs whose filters a lookup loads into the CPU cache together.
+const FILTERS_AHEAD: usize = 4;
 
 /// Why a read has no result yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,15 +111,27 @@ impl<'a> Source<'a> {
             return Some(concat(&[value]));
         }
 
-        for entry in forest.rows.runs_below_frozen(key).iter().filter_map(|run| run.find(key, hash)) {
-            let mut found = None;
-            self.with_body(forest, entry, &|map| map.locate(key, &|other| other.cmp(key)), &mut |body| {
-                let offset = body.partition_point(&|other| other < key);
-                let row = row::first_row(&body.rows[offset..]);
-                found = row.filter(|row| row.key == key).map(|row| concat(&[row.value]));
-            })?;
-            if found.is_some() {
-                return found;
+        for runs in forest.rows.runs_below_frozen(key).chunks(FILTERS_AHEAD) {
+            let mut entries = [None; FILTERS_AHEAD];
+            for (entry, run) in entries.iter_mut().zip(runs) {
+                *entry = run.entry_around(key).inspect(|entry| filter::prefetch_probes(&entry.filter, hash));
+            }
+
+            for entry in entries.iter().flatten().filter(|entry| filter::passes(&entry.filter, hash)) {
+                let mut found = None;
+                self.with_body(
+                    forest,
+                    entry,
+                    &|map| map.locate(key, &|other| other.cmp(key)),
+                    &mut |body| {
+                        let offset = body.partition_point(&|other| other < key);
+                        let row = row::first_row(&body.rows[offset..]);
+                        found = row.filter(|row| row.key == key).map(|row| concat(&[row.value]));
+                    },
+                )?;
+                if found.is_some() {
+                    return found;
+                }
             }
         }
         Some(Bytes::new())

@@ -127,6 +127,30 @@ pub(crate) fn concat(parts: &[&[u8]]) -> Bytes {
     Bytes::from_buf_and_len(inline, len)
 }
 
+/// The number of sorted items for whose key `is_before` is true. Each step of the search prefetches both keys that the
+/// next step may compare, because a long list is seldom in the CPU cache.
+pub(super) fn count_before<T>(
+    mut items: &[T],
+    key_of: impl Fn(&T) -> &Bytes,
+    is_before: impl Fn(&[u8]) -> bool,
+) -> usize {
+    let mut count = 0;
+    while let (lower, [middle, upper @ ..]) = items.split_at(items.len() / 2) {
+        if !upper.is_empty() {
+            prefetch(key_of(&lower[lower.len() / 2]));
+            prefetch(key_of(&upper[upper.len() / 2]));
+        }
+
+        if is_before(key_of(middle)) {
+            count += lower.len() + 1;
+            items = upper;
+        } else {
+            items = lower;
+        }
+    }
+    count
+}
+
 /// A row as it is stored.
 #[derive(Clone, Copy)]
 pub(super) struct StoredRow<'a> {

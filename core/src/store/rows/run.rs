@@ -5,12 +5,16 @@ use alloc::vec::Vec;
 
 use super::filter;
 use super::row::{self, Body, Bytes, CLASSES, KEY_MAX, OVERHEAD, StoredRow, concat};
+use crate::prefetch::prefetch;
 use crate::store::grid::block::{self, BLOCK_HEADER, BLOCK_REF, Block, BlockRef, Kind};
 use crate::store::grid::sector_map::{MapBuilder, SectorMap};
 use crate::store::grid::writer::Writer;
 use crate::store::grid::{GridFull, GridShape};
 use crate::store::history::run::IndexRef;
 use crate::wire::codec::{Malformed, Reader};
+
+/// The offsets at the end of a block of short rows take about one in this many bytes.
+const OFFSETS_SHARE: usize = 128;
 
 /// The index entry of one block.
 #[derive(Clone, Debug)]
@@ -61,6 +65,9 @@ impl IndexEntry {
 
     /// Parses the entry's block, whose digest the caller has verified.
     pub(super) fn body<'a>(&self, shape: &GridShape, payload: &'a [u8]) -> Result<Body<'a>, Malformed> {
+        // The offsets then load together with the header.
+        prefetch(&payload[payload.len() - payload.len() / OFFSETS_SHARE..]);
+
         match block::parse_verified(shape, self.reference.address, payload)? {
             Block { kind: Kind::Pages, body, .. } => Body::parse(body),
             _ => Err(Malformed),
@@ -99,7 +106,7 @@ impl Run {
     /// The first block that has rows of this run from `key` on.
     pub(super) fn entry_from(&self, key: &[u8]) -> usize {
         let key = key.max(&self.from);
-        self.entries.partition_point(|entry| *entry.last < *key)
+        row::count_before(&self.entries, |entry| &entry.last, |last| last < key)
     }
 
     /// The entries of the blocks that are not released.
@@ -107,10 +114,10 @@ impl Run {
         &self.entries[self.entry_from(&[])..]
     }
 
-    /// The block that may have this key, whose hash is given.
-    pub(super) fn find(&self, key: &[u8], hash: u64) -> Option<&IndexEntry> {
+    /// The block whose range has this key.
+    pub(super) fn entry_around(&self, key: &[u8]) -> Option<&IndexEntry> {
         let entry = self.entries.get(self.entry_from(key))?;
-        (filter::passes(&entry.filter, hash) && *entry.first <= *key && *self.from <= *key).then_some(entry)
+        (*entry.first <= *key && *self.from <= *key).then_some(entry)
     }
 
     pub(super) fn references(&self) -> impl Iterator<Item = &BlockRef> {

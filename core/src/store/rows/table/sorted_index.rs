@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::TableRow;
 use crate::prefetch::prefetch;
-use crate::store::rows::row::Bytes;
+use crate::store::rows::row::{Bytes, count_before};
 
 /// A leaf is split when it reaches this length.
 const LEAF_MAX: usize = 128;
@@ -130,7 +130,7 @@ impl SortedIndex {
     #[inline(never)]
     fn locate(&self, rows: &[TableRow], key: &[u8]) -> LeafPosition {
         let Some((_, later)) = self.leaves.split_first() else { return LeafPosition::default() };
-        let leaf = later.partition_point(|leaf| *leaf.start <= *key);
+        let leaf = count_before(later, |leaf| &leaf.start, |start| start <= key);
         let Leaf { head_offset, items, .. } = &self.leaves[leaf];
         prefetch(items.as_slice());
 
