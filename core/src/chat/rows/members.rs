@@ -439,6 +439,12 @@ impl Chat {
             &user_prefix(Tag::Membership, tenant, user),
             &from.to_be_bytes(),
             &mut |room, value| {
+                // The room's other rows load while `current_room` waits for its details.
+                let slot = message_of(room).room;
+                if self.rooms.has_slot(slot) {
+                    tables::prefetch_room(&self.forest, slot, &self.limits);
+                }
+
                 let member = self.decode_member(value);
                 let id = self.current_room(room).filter(|id| member.is_listed() && !self.is_foreign(*id));
                 found.extend(id.map(|id| (id, member)));

@@ -166,6 +166,7 @@ impl StoredRow<'_> {
 }
 
 /// Decodes the first of some encoded rows.
+#[inline(always)]
 pub(super) fn first_row(rows: &[u8]) -> Option<StoredRow<'_>> {
     let (&[low, high, value_size], rest) = rows.split_first_chunk()?;
     let key_size = usize::from(u16::from_le_bytes([low, high]));
@@ -235,6 +236,11 @@ impl<'a> Body<'a> {
         }
 
         self.prefetch_rows(at, end);
+        if self.offsets.is_empty() {
+            while let Some(after) = self.skip_stride(at, is_before) {
+                at = after;
+            }
+        }
         while let Some(after) = self.skip_row(at, is_before) {
             at = after;
         }
@@ -248,6 +254,14 @@ impl<'a> Body<'a> {
             at = after;
         }
         self.partition_point(is_before).max(at)
+    }
+
+    /// The end of the [`STRIDE`] rows from an offset on, if `is_before` is true for the last key. It compares no other.
+    fn skip_stride(&self, mut at: usize, is_before: &dyn Fn(&[u8]) -> bool) -> Option<usize> {
+        for _ in 1..STRIDE {
+            at += first_row(self.rows.get(at..)?)?.encoded_size();
+        }
+        self.skip_row(at, is_before)
     }
 
     /// The end of the row at an offset, if `is_before` is true for its key.
@@ -268,4 +282,27 @@ pub(super) fn put_row(key: &[u8], value: &[u8], rows: &mut Vec<u8>) {
     rows.push(value.len() as u8);
     rows.extend_from_slice(key);
     rows.extend_from_slice(value);
+}
+
+#[cfg(test)]
+mod tests {
+    use core::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn a_search_in_a_part_compares_few_keys() {
+        let mut rows = Vec::new();
+        (0..60).for_each(|key| put_row(&[key], b"v", &mut rows));
+
+        for wanted in 0..=60 {
+            let compared = Cell::new(0);
+            let offset = Body::of_part(&rows).partition_point(&|key| {
+                compared.set(compared.get() + 1);
+                key[0] < wanted
+            });
+            assert_eq!(offset, rows.len() / 60 * usize::from(wanted));
+            assert!(compared.get() <= 2 * STRIDE);
+        }
+    }
 }
