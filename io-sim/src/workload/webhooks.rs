@@ -33,7 +33,7 @@ use crate::observe::history::webhooks::{EntryId, WebhookEvent};
 use crate::observe::observer::read_room;
 use crate::observe::tally::{Feature, Tally};
 use crate::workload::inspection::Inspected;
-use crate::workload::{api, tenants};
+use crate::workload::{api, relays, tenants};
 use crate::world::network::Place;
 use crate::world::process::Act;
 use crate::world::random::{Ppm, Random};
@@ -66,7 +66,7 @@ type FeedId = ((Place, u64), ClusterId, u32);
 pub(crate) struct Webhooks {
     random: Random,
     /// The tenants that have a webhook. Others may exist.
-    tenants: [TenantId; 2],
+    pub(super) tenants: Vec<TenantId>,
     may_fork: bool,
     /// An op that each sender's feed has passed and when that was seen.
     feeds: BTreeMap<FeedId, (u64, Instant)>,
@@ -159,7 +159,7 @@ impl Webhooks {
             starts: BTreeMap::new(),
             control_rooms: BTreeMap::new(),
             is_over: false,
-            tenants,
+            tenants: tenants.into(),
             may_fork: false,
             feeds: BTreeMap::new(),
             offline: OfflineReads::default(),
@@ -170,7 +170,7 @@ impl Webhooks {
     }
 
     pub(crate) fn apply(&self, edge: &mut Edge) {
-        let tenants = self.tenants.into_iter().filter(|_| !self.is_over);
+        let tenants = self.tenants.iter().copied().filter(|_| !self.is_over);
         let mut webhooks: Vec<_> = tenants.map(|tenant| Webhook::new(tenant, "tenant", NAME)).collect();
         webhooks.iter_mut().for_each(|webhook| webhook.has_deletions = true);
         edge.set_webhooks(&webhooks);
@@ -287,6 +287,8 @@ impl World<'_> {
         let lists = self.webhooks().offline.lists(&subject, position, &event.author);
         let bounds =
             self.webhooks().offline.mentions(&subject, position, (&event.author, event.body.as_ref()));
+        // The bounds follow from this cluster's commands, and other regions write to the relays' rooms too.
+        let bounds = bounds.filter(|_| delivery.tenant != relays::TENANT);
         let mut report = |event| self.observe_client(ClientEvent::Webhook(event));
         if let Some((named, right)) = offline.zip(lists) {
             report(WebhookEvent::OfflineNamed { entry: id(&event.seq), named, right });

@@ -132,6 +132,9 @@ impl World<'_> {
 
         self.cluster.setup.other_tenants.push(TENANT);
         self.cluster.setup.other_tenants.sort_unstable();
+        if let Some(webhooks) = &mut self.users.webhooks {
+            webhooks.tenants.push(TENANT);
+        }
     }
 
     pub(crate) fn notify_relays(&mut self, notice: Notice) {
