@@ -73,6 +73,7 @@ impl Activity {
         let row = match event {
             GlobalEvent::Appended { entry, .. } => return self.observe_entry(region, entry),
             GlobalEvent::Trimmed { .. } => "expiries",
+            GlobalEvent::Checked(row) => *row,
             GlobalEvent::Expelled { .. } => "expelled subscribers",
             GlobalEvent::Deleted { .. } => "deleted copies",
             GlobalEvent::Acknowledged { request, .. } if request["home"].is_string() => "new homes",

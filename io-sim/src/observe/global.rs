@@ -170,6 +170,9 @@ pub enum GlobalEvent {
         room: String,
         notices_loss: bool,
     },
+    /// An audit has confirmed something, which a swarm counts under this name.
+    #[doc(hidden)]
+    Checked(&'static str),
     /// A relay has a batch for a peer.
     #[doc(hidden)]
     Exported {

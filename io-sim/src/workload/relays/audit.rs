@@ -9,6 +9,7 @@ use tigerchat_core::types::Instant;
 
 use super::calls::ROOMS;
 use super::clients::{Call, OPERATOR};
+use super::extensions::Probe;
 use super::{OWN, Relays, Stage};
 use crate::observe::global::{Audit, GlobalEvent, REGIONS};
 use crate::world::SHARD;
@@ -24,6 +25,8 @@ pub(super) struct Auditor {
     /// The number of changes to any copy when it began.
     changes: u64,
     audits: Vec<Audit>,
+    pub(super) probes: Vec<Probe>,
+    probes_sent: usize,
     /// The reads that have not succeeded, and the last refusal of one.
     unanswered: usize,
     refusal: Option<String>,
@@ -38,6 +41,7 @@ enum Phase {
     PausedUntil(Instant),
     ReadingPeers,
     ReadingContent,
+    Probing,
 }
 
 impl Relays {
@@ -51,9 +55,14 @@ impl Relays {
             Phase::New => self.begin_attempt(String::new()),
             Phase::PausedUntil(end) if self.now < end => {}
             Phase::PausedUntil(_) => self.read_peers(),
+            Phase::Probing if self.auditor.probes_sent < self.auditor.probes.len() => self.send_next_probe(),
             phase => match self.check_rest() {
                 Ok(()) if phase == Phase::ReadingPeers => self.read_content(),
-                Ok(()) => self.end_audit(),
+                Ok(()) if phase == Phase::ReadingContent && !self.extensions.is_empty() => self.plan_probes(),
+                Ok(()) => match self.check_extensions() {
+                    Ok(()) => self.end_audit(),
+                    Err(obstacle) => self.begin_attempt(obstacle),
+                },
                 Err(obstacle) => {
                     let audits = std::mem::take(&mut self.auditor.audits);
                     self.repair_conflict(&audits);
@@ -97,6 +106,37 @@ impl Relays {
                 self.read(region, "history", request);
             }
         }
+    }
+
+    fn plan_probes(&mut self) {
+        let probes =
+            Vec::from_iter(self.extensions.iter().flat_map(|it| it.probes(self, &self.auditor.audits)));
+        self.auditor.phase = Phase::Probing;
+        self.auditor.probes = probes;
+    }
+
+    /// Sends one probe, because an edge limits the reads in flight.
+    fn send_next_probe(&mut self) {
+        let probe = self.auditor.probes[self.auditor.probes_sent].clone();
+        self.auditor.probes_sent += 1;
+        self.call_as((probe.region, OPERATOR), probe.acting_as, probe.method, probe.request);
+    }
+
+    fn check_extensions(&mut self) -> Result<(), String> {
+        let probes = std::mem::take(&mut self.auditor.probes);
+        if let Some(probe) =
+            probes.iter().find(|it| it.answer.is_null() || it.answer["error"]["temporary"] == true)
+        {
+            return Err(probe.describe());
+        }
+
+        let audits = std::mem::take(&mut self.auditor.audits);
+        let mut obstacles = Vec::new();
+        self.for_each_extension(|extension, relays| {
+            obstacles.extend(extension.check(relays, &audits, &probes).err())
+        });
+        self.auditor.audits = audits;
+        if obstacles.is_empty() { Ok(()) } else { Err(obstacles.join("; ")) }
     }
 
     fn read(&mut self, region: usize, method: &'static str, mut request: Value) {

@@ -115,9 +115,19 @@ impl Relays {
     }
 
     fn on_answer(&mut self, id @ (region, user): ClientId, pipe: PipeId, call: &Call, frame: &Value) {
+        if let Some(probe) = self.auditor.probes.iter_mut().find(|it| it.awaits(region, call)) {
+            probe.answer.clone_from(frame);
+            return;
+        }
+
         let method = call.method;
-        let room = call.request["room"].as_str().expect("all calls have one");
         let reply = &frame[method];
+        let Some(room) = call.request["room"].as_str() else {
+            if !reply.is_null() {
+                self.for_each_extension(|extension, _| extension.on_success(region, call));
+            }
+            return;
+        };
 
         self.note_audit_answer(region, call, frame);
         match method {

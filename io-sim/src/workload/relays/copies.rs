@@ -80,6 +80,10 @@ impl Copies {
         self.rooms.iter().find(|it| it.name == room)?.current().copy.as_ref()
     }
 
+    pub(super) fn has_forked(&self) -> bool {
+        !self.cluster_ids.is_empty()
+    }
+
     /// The lowest release of the rooms' shards.
     pub(super) fn release(&self) -> u32 {
         self.rooms.iter().map(|it| it.current().release).min().unwrap_or(0)

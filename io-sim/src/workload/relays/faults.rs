@@ -54,6 +54,7 @@ impl Relays {
             Step::Calls => {
                 self.create_rooms();
                 (0..BURST).for_each(|_| self.act());
+                self.for_each_extension(|extension, relays| extension.act(relays));
             }
             Step::Partition => {
                 let from = self.random.index(REGIONS.len());

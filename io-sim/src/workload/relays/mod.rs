@@ -8,6 +8,7 @@ mod audit;
 mod calls;
 mod clients;
 mod copies;
+mod extensions;
 mod faults;
 mod links;
 mod peer;
@@ -15,6 +16,7 @@ pub(crate) mod region;
 mod repair;
 mod scenes;
 mod schedule;
+mod sdk;
 mod wan;
 
 use std::cell::RefCell;
@@ -28,6 +30,7 @@ use self::audit::Auditor;
 use self::calls::Room;
 use self::clients::{Client, ClientId, OPERATOR, USERS};
 use self::copies::Copies;
+use self::extensions::Extension;
 use self::links::Relay;
 use self::peer::Peer;
 use self::repair::Repair;
@@ -94,6 +97,7 @@ pub(crate) struct Relays {
     schedule: Schedule,
     auditor: Auditor,
     repair: Repair,
+    extensions: Vec<Box<dyn Extension>>,
     /// The number of changes to any copy.
     changes: u64,
     /// The number of texts that users have written.
@@ -194,6 +198,7 @@ impl Relays {
             clients: BTreeMap::new(),
             auditor: Auditor::default(),
             repair: Repair::default(),
+            extensions: Vec::new(),
             changes: 0,
             texts: 0,
             visitors: 0,
@@ -219,6 +224,7 @@ impl Relays {
             for region in 0..REGIONS.len() {
                 USERS.into_iter().chain([OPERATOR]).for_each(|name| self.run_client((region, name)));
             }
+            self.for_each_extension(|extension, relays| extension.run(relays));
         }
 
         self.advance(world.healed);

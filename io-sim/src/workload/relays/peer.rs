@@ -82,6 +82,10 @@ impl Peer {
         Self { region, world, copies, begun: now, ahead_ms: 0, backups: Vec::new() }
     }
 
+    pub(super) fn is_restored(&self) -> bool {
+        self.begun > Instant(0)
+    }
+
     pub(super) fn set_clocks(&mut self, ahead_ms: i64) {
         let step = Duration::from_millis(ahead_ms.abs_diff(self.ahead_ms));
         let is_back = ahead_ms < self.ahead_ms;

@@ -123,12 +123,16 @@ impl Pipe {
 }
 
 impl Relays {
-    /// Logs in with a token that has these claims.
-    pub(super) fn connect(&mut self, from: usize, to: usize, claims: Value) -> PipeId {
+    pub(super) fn open_pipe(&mut self, from: usize, to: usize) -> PipeId {
         self.wan.opened += 1;
         let id = PipeId(self.wan.opened);
         self.wan.pipes.insert(id, Pipe { from, to, received_at: self.now, ..Pipe::default() });
+        id
+    }
 
+    /// Logs in with a token that has these claims.
+    pub(super) fn connect(&mut self, from: usize, to: usize, claims: Value) -> PipeId {
+        let id = self.open_pipe(from, to);
         let login = json!({"id": CONNECT, "connect": {"token": signed_token(TENANT, claims)}});
         self.send(id, Some(login.to_string()));
         id

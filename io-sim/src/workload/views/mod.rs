@@ -26,7 +26,7 @@ mod tests;
 mod timeline;
 mod tokens;
 mod truth;
-mod turn;
+pub(super) mod turn;
 
 use std::fmt;
 use std::time::Duration;
