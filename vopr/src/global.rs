@@ -46,6 +46,7 @@ const ROWS: &[(&str, u64)] = &[
     ("imports from a clock far ahead", 40),
     ("compared messages", 2_100),
     ("compared mentions", 440),
+    ("mentions blocked elsewhere", 1),
 ];
 
 /// For released programs: adds such a run to some seeds, as their second one.

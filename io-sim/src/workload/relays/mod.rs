@@ -5,6 +5,7 @@
 //! brings the peers to the run's time.
 
 mod audit;
+mod blocks;
 mod calls;
 mod clients;
 mod copies;
@@ -205,6 +206,7 @@ impl Relays {
             events: Vec::new(),
             retired: Vec::new(),
         };
+        relays.sample_block(seed);
         relays.choose_starts();
         relays.spread_regions();
         relays
