@@ -31,6 +31,7 @@ const ROWS: &[(&str, u64)] = &[
     ("expiries", 310),
     ("expelled subscribers", 150),
     ("deleted copies", 10),
+    ("deleted users", 5),
     ("detachments", 11),
     ("new homes", 6),
     ("added regions", 13),

@@ -9,6 +9,7 @@ mod blocks;
 mod calls;
 mod clients;
 mod copies;
+mod deletion;
 mod extensions;
 mod faults;
 mod links;
@@ -208,6 +209,7 @@ impl Relays {
         };
         relays.sample_block(seed);
         relays.choose_starts();
+        relays.sample_user_deletion(seed);
         relays.spread_regions();
         relays
     }
