@@ -45,6 +45,7 @@ const ROWS: &[(&str, u64)] = &[
     ("reads that awaited peers", 40),
     ("replayed imports", 1_900),
     ("imports from a clock far ahead", 40),
+    ("compared timelines", 3),
     ("compared messages", 2_100),
     ("compared mentions", 440),
     ("mentions blocked elsewhere", 1),

@@ -19,6 +19,7 @@ mod repair;
 mod scenes;
 mod schedule;
 mod sdk;
+mod timeline;
 mod wan;
 
 use std::cell::RefCell;
@@ -211,6 +212,7 @@ impl Relays {
         relays.choose_starts();
         relays.sample_user_deletion(seed);
         relays.spread_regions();
+        relays.sample_timeline(seed);
         relays
     }
 
