@@ -42,6 +42,7 @@ const ROWS: &[(&str, u64)] = &[
     ("crashes of replicas", 100),
     ("checkpoints", 270),
     ("restores", 30),
+    ("downloads", 10),
     ("reads that awaited peers", 40),
     ("replayed imports", 1_900),
     ("imports from a clock far ahead", 40),

@@ -91,6 +91,7 @@ impl Simulation {
         world.add_applications(self, application);
         world.add_relays(recipe);
         world.add_store(recipe.dice);
+        world.sample_global_files(recipe.dice);
         if links::sample(&world.drawn, recipe.seed) {
             world.sign_links(recipe.dice);
         }

@@ -6,9 +6,7 @@ use std::time::Duration;
 use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
 
-#[cfg(feature = "http")]
-use crate::Attachment;
-use crate::Json;
+use crate::{Attachment, Json};
 
 /// The members of a command. A value that is not JSON fails the command when it is sent.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +32,6 @@ impl Params {
 
     /// Adds the body of a `publish`. The descriptions of its files move into it, and their ids stay.
     pub(crate) fn with_body(mut self, body: &(impl Serialize + ?Sized)) -> Self {
-        #[cfg(feature = "http")]
         if let Some(Ok(files)) = self.0.remove("attachments") {
             let files: Vec<Attachment> = files.parse().expect("`PublishOptions::attachments` wrote it");
             self.0.insert("body", Attachment::describe(body, &files).map_err(|error| error.to_string()));
@@ -84,9 +81,8 @@ impl PublishOptions {
         Self(self.0.with("mentions", users))
     }
 
-    /// Adds up to 10 results of [`Client::upload`](crate::Client::upload). They become the member `attachments` of the
+    /// Adds up to 10 results of `Client::upload`. They become the member `attachments` of the
     /// body, which must be an object or a text.
-    #[cfg(feature = "http")]
     pub fn attachments(self, files: &[Attachment]) -> Self {
         if files.is_empty() { self } else { Self(self.0.with("attachments", files)) }
     }

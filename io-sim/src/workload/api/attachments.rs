@@ -26,6 +26,7 @@ use crate::observe::history::clients::{ClientEvent, ModelEvent};
 use crate::observe::observer::read_room;
 use crate::observe::tally::{Feature, Tally};
 use crate::workload::applications::BRIDGE;
+use crate::workload::relays;
 use crate::world::clock::wall;
 use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
@@ -248,6 +249,12 @@ impl World<'_> {
         }
     }
 
+    /// Lets the edges sign URLs for the relays' tenant. Its clients put no objects, and its bytes are not compared.
+    pub(crate) fn add_global_store(&mut self, seed: u64) {
+        let new = || Store::new(Vec::new(), &mut Random::new(seed, "global store", 0));
+        self.users.store.get_or_insert_with(new).tenants.push(relays::TENANT);
+    }
+
     /// Uses the reply to `upload`. Returns whether the store has the object then.
     pub(crate) fn put_object(&mut self, reply: &Value) -> bool {
         let now = self.now;
@@ -360,10 +367,10 @@ impl World<'_> {
         let bytes_of = |tenant: &TenantId| {
             served.values().filter(|it| it.tenant == *tenant).map(|it| it.size).sum::<u64>()
         };
-        let expected = Vec::from_iter(store.tenants.iter().map(bytes_of));
-        let counted = Vec::from_iter(
-            self.running_edges().map(|it| Vec::from_iter(it.attachment_bytes().map(|it| it.1))),
-        );
+        let expected = Vec::from_iter(store.tenants.iter().filter(|it| **it != relays::TENANT).map(bytes_of));
+        let counted = Vec::from_iter(self.running_edges().map(|it| {
+            Vec::from_iter(it.attachment_bytes().filter(|it| it.0 != relays::TENANT).map(|it| it.1))
+        }));
         if counted.iter().all(|it| *it != expected) {
             return Err(format!("the edges count {counted:?} bytes of attachments, expected {expected:?}"));
         }

@@ -12,6 +12,7 @@ mod copies;
 mod deletion;
 mod extensions;
 mod faults;
+mod files;
 mod links;
 mod peer;
 pub(crate) mod region;

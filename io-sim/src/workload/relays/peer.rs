@@ -118,6 +118,9 @@ impl Peer {
     pub(super) fn restore(&mut self, backup: usize, now: Instant, random: &mut Random) -> World<'static> {
         let mut new = Self::format(self.world.drawn.clone(), self.region, now, random);
         new.set_clocks(self.ahead_ms);
+        if self.world.has_store() {
+            new.world.add_global_store(random.u64());
+        }
 
         let Backup { shard, copies } = &self.backups[backup];
         new.world.restore_replica(REPLICA, shard);
