@@ -133,7 +133,7 @@ impl Relays {
         let audits = std::mem::take(&mut self.auditor.audits);
         let mut obstacles = Vec::new();
         self.for_each_extension(|extension, relays| {
-            obstacles.extend(extension.check(relays, &audits, &probes).err())
+            obstacles.extend(extension.check(relays, &audits, &probes).err());
         });
         self.auditor.audits = audits;
         if obstacles.is_empty() { Ok(()) } else { Err(obstacles.join("; ")) }
