@@ -182,6 +182,7 @@ impl Edge {
             let user_of = |id: &ConnectionId| self.connections[id].user();
             for connection in self.connections.holders().issued_before((tenant, user, before_ms), user_of) {
                 self.close_with(connection, ErrorCode::TokenRevoked, CloseCode::TOKEN_REVOKED);
+                self.shards.iter_mut().for_each(|shard| shard.upstream.drop_waiting_writes(connection));
             }
         }
     }

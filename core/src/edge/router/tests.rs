@@ -8,11 +8,13 @@ use alloc::vec::Vec;
 use super::Edge;
 use crate::edge::api::{Command, Method, Request};
 use crate::edge::auth::{Claims, TokenError, TokenRules, TokenVerifier};
-use crate::edge::config::EdgeLimits;
+use crate::edge::config::{EdgeLimits, EdgeTimeouts};
 use crate::edge::env::{Env, TrueTime};
+use crate::edge::upstream::{AdmissionEvent, Waiter, Waiting};
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffect, EdgeEvent, Transport};
 use crate::types::{ConnectionId, Instant, Now, TenantId, UnixNanos};
+use crate::wire::chat::Command as ChatCommand;
 
 const NOW: Now = Now { mono: Instant(1), wall: UnixNanos(1_000_000 * 1_000_000_000) };
 
@@ -30,7 +32,7 @@ impl TokenVerifier for Unsigned {
 
 fn edge() -> Edge {
     let Env { config, pool, .. } = Env::for_tests(EdgeLimits::for_shard(8192, 4));
-    let mut edge = Edge::new(config, pool, [0; 32], NOW);
+    let mut edge = Edge::with_timeouts(config, EdgeTimeouts::recommended(), pool, [0; 32], NOW);
     // There is no shard to load revocations from.
     edge.use_first_release();
     edge.set_token_verifier(Some(Arc::new(Unsigned)));
@@ -77,6 +79,22 @@ fn h56_a_revocation_closes_only_the_earlier_tokens_of_its_user_or_tenant() {
     assert_eq!(revoke(&mut edge, 1, None, 999_999_000), [3]);
     assert_eq!(revoke(&mut edge, 1, None, 999_999_001), [2]);
     assert_eq!(edge.stats().connections, 2);
+}
+
+#[test]
+fn h56_a_revocation_drops_the_writes_that_wait_for_their_turn() {
+    let mut edge = edge();
+    edge.trace_admission(1);
+    for (id, user) in [(1, "bob"), (2, "ada"), (3, "cy")] {
+        open(&mut edge, id, &token(1, user, "999990"));
+        let command = ChatCommand::RoomOpen { tenant: TenantId(1), room: "general", user }.into();
+        let waiter = Waiter { connection: ConnectionId(id), id: 1, what: Waiting::Join };
+        assert!(edge.shards.get_mut(edge.env.config.shard).upstream.submit(&edge.env, &command, waiter));
+    }
+    edge.take_admission_traces();
+
+    assert_eq!(revoke(&mut edge, 1, Some("ada"), 999_995_000), [2]);
+    assert_eq!(edge.take_admission_traces()[0].1, [AdmissionEvent::Revoked(ConnectionId(2))]);
 }
 
 #[test]

@@ -125,6 +125,15 @@ impl Upstream {
         if self.submit(env, command, waiter) { Ok(()) } else { Err(ErrorCode::Overloaded) }
     }
 
+    /// Drops a revoked connection's writes that are not yet in a request. They could otherwise commit after the deletion
+    /// of their user. Parked writes go too, so that none commits without those before it.
+    pub(crate) fn drop_waiting_writes(&mut self, connection: ConnectionId) {
+        self.session.drop_backlog_of(connection);
+        if let Some(queue) = self.parked.queues.remove(&connection) {
+            self.parked.bytes -= queue.bytes;
+        }
+    }
+
     fn park(
         &mut self,
         env: &Env,

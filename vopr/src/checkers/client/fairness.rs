@@ -41,6 +41,11 @@ impl Competitors {
         self.0.entry(id).or_default().commands += 1;
     }
 
+    fn withdraw(&mut self, id: u64, commands: usize) {
+        self.0.get_mut(&id).expect("it has waiting commands").commands -= commands;
+        self.0.retain(|_, it| it.commands > 0);
+    }
+
     fn admit(&mut self, kind: &str, id: u64) -> Result<(), String> {
         let admitted = self.0.remove(&id).expect("it has a waiting command");
         for (other, waiting) in &mut self.0 {
@@ -81,6 +86,11 @@ impl EdgeSession {
             AdmissionEvent::Refused => {
                 self.tenants.0.clear();
                 self.connections.clear();
+            }
+            AdmissionEvent::Revoked(connection) => {
+                let tenant = self.tenant_of(connection).ok_or("commands were dropped that did not wait")?;
+                let dropped = self.connections.entry(tenant).or_default().0.remove(&connection.0);
+                self.tenants.withdraw(tenant.0.into(), dropped.expect("it was just found").commands);
             }
             _ => {}
         }

@@ -44,6 +44,8 @@ pub enum AdmissionEvent {
     Ended(usize),
     /// All waiting commands were refused.
     Refused,
+    /// The connection's waiting commands were dropped, because its token was revoked.
+    Revoked(ConnectionId),
 }
 
 impl Session {
@@ -138,6 +140,13 @@ impl Session {
             refused.push(ticket.waiter);
         }
         self.record(AdmissionEvent::Refused);
+    }
+
+    /// Drops a closed connection's commands that are not yet in a request.
+    pub(crate) fn drop_backlog_of(&mut self, connection: ConnectionId) {
+        if self.backlog.remove(connection) {
+            self.record(AdmissionEvent::Revoked(connection));
+        }
     }
 
     /// The most clients' commands in a request. With two requests, the shard executes one while it flushes the other.

@@ -1,7 +1,7 @@
 //! The clients' commands that wait for a place in a request.
 //!
 //! Invariant: tenants take turns, and so do the connections of a tenant, with one command in each turn (I115). A
-//! connection's commands leave in the order of their arrival, also after it has closed.
+//! connection's commands leave in the order of their arrival, also after it has closed, unless a revocation removes them.
 //!
 //! Commands are stored in linked cells that all connections share, so the memory is bounded and is reused.
 
@@ -196,6 +196,31 @@ impl Backlog {
         ticket
     }
 
+    /// Removes all commands of a connection. Returns whether it had any.
+    pub(super) fn remove(&mut self, id: ConnectionId) -> bool {
+        let Ok(entry) = self.connections.find_entry(hash_connection(id), |it| it.id == id) else {
+            return false;
+        };
+        let (queue, _) = entry.remove();
+        self.new_connections -= usize::from(queue.is_new);
+
+        let mut at = queue.first;
+        for _ in 0..queue.cells {
+            self.cells[at].ticket = None;
+            self.free_cells.push(at);
+            at = self.cells[at].next;
+        }
+
+        let place = self.tenants.iter().position(|it| it.id == queue.tenant).expect("it has commands");
+        let tenant = &mut self.tenants[place];
+        tenant.connections.retain(|it| *it != id);
+        tenant.cells -= queue.cells;
+        if tenant.cells == 0 {
+            self.tenants.remove(place);
+        }
+        true
+    }
+
     /// Moves the waiters of late commands to `overdue`. The commands keep their places.
     pub(super) fn take_overdue(&mut self, is_late: impl Fn(Instant) -> bool, overdue: &mut Vec<Waiter>) {
         if self.is_empty() {
@@ -252,6 +277,21 @@ mod tests {
             assert_eq!(drain(&mut backlog), commands);
             assert_eq!(backlog.cells.len(), 8, "cells are reused");
         }
+    }
+
+    #[test]
+    fn a_removed_connection_frees_its_cells_and_its_turn() {
+        let mut backlog = Backlog::new(1 << 20);
+        for (tenant, connection) in [(1, 1), (1, 2), (2, 3), (1, 1)] {
+            assert!(push(&mut backlog, tenant, connection, b"a"));
+        }
+        assert_eq!([1, 3, 1].map(|id| backlog.remove(ConnectionId(id))), [true, true, false]);
+
+        let long = vec![7; 3 * CELL_BYTES];
+        assert!(push(&mut backlog, 2, 4, &long));
+        assert_eq!(backlog.cells.len(), 4);
+        assert_eq!(drain(&mut backlog), [b"a".to_vec(), long]);
+        assert!(backlog.is_empty() && !backlog.has_new_connection());
     }
 
     #[test]
