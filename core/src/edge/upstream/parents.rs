@@ -1,7 +1,7 @@
 //! The replies that wait while the edge reads their parents, and the writes behind them.
 //!
 //! Invariant: a connection's writes reach the session in the order in which they were submitted. The shard decides on
-//! each of them, also if the connection has closed meanwhile.
+//! each of them, also if the connection has closed meanwhile, unless a revocation closed it.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
