@@ -9,6 +9,7 @@ mod pages;
 mod ranges;
 mod restarts;
 mod retention;
+mod returned_files;
 mod revocations;
 mod stale_findings;
 

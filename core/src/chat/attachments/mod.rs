@@ -2,10 +2,12 @@
 //!
 //! Invariant: an attachment is named at most once, by its uploader, in its room, and before it is due. Once it is not
 //! served and cannot be named, that never changes, so any replica's state may decide the removal of its object (I95).
+//! After a restore or a fork, a message that has named it in time can [return](returned) from a peer.
 
 pub mod comparison;
 mod delay;
 mod record;
+mod returned;
 mod sweep;
 
 use zerocopy::IntoBytes as _;

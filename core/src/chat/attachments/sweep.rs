@@ -150,6 +150,11 @@ impl Search<'_, '_> {
                     garbage.removes = 0;
                     garbage.forgets = 0;
                 }
+                // It stays due. It counts as an item, because only a full page has a cursor.
+                Some(it) if chat.holds_upload(&mut self.source, tenant, &garbage.id, &it) => {
+                    self.left -= 1;
+                    continue;
+                }
                 // This cluster was restored from a backup, and the original may have used the upload since. An edge
                 // that checks owners leaves the removal due until the cluster has taken the object over.
                 Some(it) if it.is_unused() && is_inherited && !checks_owner => {

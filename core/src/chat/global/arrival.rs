@@ -5,6 +5,8 @@
 
 use alloc::vec::Vec;
 
+use zerocopy::IntoBytes as _;
+
 use super::facts::as_settings;
 use crate::chat::chain;
 use crate::chat::entries::{Import, Stored};
@@ -366,6 +368,8 @@ impl Chat {
             self.check_mentions(turn, &action, &list)?;
         }
 
+        let uploads = self.returned_uploads(id, item)?;
+
         edited.inspect(|message| self.note_latest(*message, "", item.id(), 0));
         let reaction = item.facts().find(|fact| fact.field == Field::Reaction);
         if let Some((message, fact)) = message.zip(reaction).filter(|_| !is_superseded) {
@@ -386,6 +390,9 @@ impl Chat {
 
         self.append_imported(turn, id, entry, &arrival.import(is_superseded, erased), feed);
         reaction.inspect(|fact| self.put_fact(id, fact));
+        if !uploads.is_empty() {
+            self.attach(id, &entry, uploads.as_bytes());
+        }
         if has_mentions {
             let of_author = Turn { context: Context::default(), ..turn };
             self.put_mentions(of_author, &action, self.seq_of(added), &list, feed);

@@ -70,6 +70,9 @@ impl Chat {
         if row.state().awaited != 0 {
             row.state_mut().awaited |= added;
         }
+        if row.state().behind & row.roles.linked() != 0 {
+            row.state_mut().behind |= added;
+        }
         if self.guarantees_immutable(id) {
             row.state_mut().immutable |= added;
         }

@@ -310,6 +310,8 @@ impl Chat {
         let edits = EDITS_FETCHED + if self.rules().refuses_missed_rows { erasures } else { 0 };
         for item in batch.items() {
             let target = id.and_then(|id| self.fetch_item(source, id, &item, edits));
+            self.fetch_returned_uploads(source, subject.tenant, &item, batch.head.to);
+
             let list = mention_list(&item);
             if !list.is_empty() || item.head.kind == KIND_EDIT {
                 let parent = target.map_or(0, |target| self.seq_of(target).0);

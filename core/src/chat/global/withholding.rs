@@ -72,6 +72,7 @@ impl Chat {
 
                 row.state_mut().awaited |= peers;
                 row.state_mut().restarted = 0;
+                row.state_mut().behind = row.roles.linked();
                 self.notify_relays(turn, id);
             }
         }
@@ -86,6 +87,14 @@ impl Chat {
         let bit: u8 = 1 << peer;
         let row = GlobalRow::at(&self.forest, id);
         let place = row.imported[usize::from(peer)];
+
+        // A peer of release 3 never names its head.
+        let has_caught_up = theirs.creation.is_none() || is_at_head(place, theirs.head);
+        if has_caught_up && row.state().behind & bit != 0 {
+            GlobalRow::at_mut(&mut self.forest, id).state_mut().behind &= !bit;
+        }
+
+        let row = GlobalRow::at(&self.forest, id);
         if row.state().awaited & bit == 0 {
             return place;
         }
@@ -98,8 +107,7 @@ impl Chat {
             return Place::default();
         }
 
-        // A peer of release 3 never names its head.
-        if theirs.creation.is_none() || is_at_head(place, theirs.head) {
+        if has_caught_up {
             self.keep_awaiting(turn, id, !bit);
         }
         place

@@ -12,8 +12,18 @@ impl Chat {
     /// the state does.
     pub(in crate::chat) fn withholds(&self, id: RoomId) -> bool {
         let Some(row) = tables::global(&self.forest, id) else { return false };
-        let will_wait = self.is_other_history(self.history_id) || self.is_from_older_backup();
-        row.state().awaited != 0 || (will_wait && self.erasing_peers(id) != 0)
+        row.state().awaited != 0 || (self.has_unrecorded_loss() && self.erasing_peers(id) != 0)
+    }
+
+    /// Whether a peer may still return entries that a restore or a fork has lost. Only queries may ask.
+    pub(in crate::chat) fn may_regain_entries(&self, id: RoomId) -> bool {
+        let Some(row) = tables::global(&self.forest, id) else { return false };
+        let behind = if self.has_unrecorded_loss() { u8::MAX } else { row.state().behind };
+        row.state().awaited != 0 || behind & row.roles.linked() != 0
+    }
+
+    fn has_unrecorded_loss(&self) -> bool {
+        self.is_other_history(self.history_id) || self.is_from_older_backup()
     }
 
     /// Whether the global rooms come from a backup of release 3, which has no id that would show the restore.

@@ -48,7 +48,9 @@ pub(crate) struct CopyState {
     pub(crate) awaited: u8,
     /// A bit for each peer whose copy has been imported from its start since then.
     pub(crate) restarted: u8,
-    unused: [u8; 2],
+    /// Like `awaited`, but also set in an immutable room, which withholds no text. The bits of detached peers do not count.
+    pub(crate) behind: u8,
+    unused: u8,
 }
 
 impl CopyState {

@@ -19,10 +19,10 @@ use crate::wire::rooms::{
 };
 use crate::wire::stores::RecordChange;
 
-const ANN: Subject<'static> = Subject { tenant: TENANT, room: "r", user: "ann" };
+pub(super) const ANN: Subject<'static> = Subject { tenant: TENANT, room: "r", user: "ann" };
 pub(super) const BOB: Subject<'static> = Subject { user: "bob", ..ANN };
 /// The user whose commands have a server token.
-const ADMIN: Subject<'static> = Subject { user: "admin", ..ANN };
+pub(super) const ADMIN: Subject<'static> = Subject { user: "admin", ..ANN };
 const BAN: Change<'static> = Change::Member { user: "bob", role: Some(Role::Banned), mute_s: None };
 
 #[derive(Debug, PartialEq)]
@@ -44,7 +44,7 @@ fn snapshot(chat: &Chat) -> Snapshot {
     }
 }
 
-fn encode(action: Action<'_>, guard: Option<Guard<'_>>) -> Vec<u8> {
+pub(super) fn encode(action: Action<'_>, guard: Option<Guard<'_>>) -> Vec<u8> {
     let is_admin = action.subject().user == ADMIN.user || matches!(action, Action::Person(..));
     let command = RoomCommand { context: Context { is_admin, ..Context::default() }, action };
     let mut bytes = Vec::new();
@@ -79,7 +79,7 @@ impl Harness {
     }
 
     /// Another replica, which has restarted from the last checkpoint.
-    fn replica(&mut self) -> Self {
+    pub(super) fn replica(&mut self) -> Self {
         let forest = self.disk.open(self.chat.forest.shape().clone(), self.chat.forest.newest().unwrap());
         let mut chat = Chat::with_seed(self.chat.formatted, &LAYOUT, self.op);
         chat.restore(forest).unwrap();
@@ -87,7 +87,7 @@ impl Harness {
     }
 
     /// Fetches with a cold cache, and returns the fetched rows.
-    fn fetch(&mut self, commands: &[u8]) -> Map {
+    pub(super) fn fetch(&mut self, commands: &[u8]) -> Map {
         let time = self.at().time;
         let mut cache = ColdCache { disk: &mut self.disk, loaded: Vec::new() };
         let mut done = 0;
@@ -123,7 +123,7 @@ impl Harness {
 
     /// Executes a command that succeeds. Other replicas execute it too, each without one of the predicted rows or ranges.
     #[track_caller]
-    fn probe(&mut self, command: &[u8]) -> Outcome {
+    pub(super) fn probe(&mut self, command: &[u8]) -> Outcome {
         self.flush();
         self.chat.prefetch(self.at().time, &mut [command].into_iter(), &mut 0, &mut self.disk).unwrap();
         self.chat.set_time(self.at().time, None);
@@ -159,7 +159,11 @@ impl Harness {
     }
 
     /// An entry with a new key. Keys without a time go to disk when the small table evicts them.
-    fn entry(&self, Subject { room, user, .. }: Subject<'static>, parent: u64) -> Publish<'static> {
+    pub(super) fn entry(
+        &self,
+        Subject { room, user, .. }: Subject<'static>,
+        parent: u64,
+    ) -> Publish<'static> {
         let key = Key::opaque(&format!("{}", self.op));
         Publish { room, user, parent, content_type: JSON, ..message(key, br#"{"emoji":"x"}"#) }
     }
@@ -325,18 +329,18 @@ fn a_miss_undoes_a_command_about_attachments() {
 }
 
 /// The second copy of a global room.
-struct Peer {
-    shard: Harness,
+pub(super) struct Peer {
+    pub(super) shard: Harness,
     after: PeerPosition,
 }
 
-fn regions() -> [Region; 2] {
+pub(super) fn regions() -> [Region; 2] {
     ["eu", "us"].map(|name| Region::new(name).unwrap())
 }
 
 impl Peer {
     /// Creates the room at `home`, and its copy.
-    fn of(home: &mut Harness) -> Self {
+    pub(super) fn of(home: &mut Harness) -> Self {
         let mut change = RegionChange { home: regions()[0], ..RegionChange::default() };
         change.regions[..2].copy_from_slice(&regions());
         home.create_team(RoomKind::Open, Some(Guard { regions: Some(&change), ..Guard::default() }));
@@ -355,7 +359,7 @@ impl Peer {
         encode(Action::Global(ADMIN, GlobalChange::Import(batch)), None)
     }
 
-    fn catch_up(&mut self, home: &mut Harness) {
+    pub(super) fn catch_up(&mut self, home: &mut Harness) {
         let head = |shard: &Harness| shard.chat.room(TENANT, "r").map(|room| room.head);
         for _ in 0..5 {
             let import = self.next_import(home);

@@ -337,7 +337,7 @@ impl World<'_> {
             self.run_until(self.now.after(POLL));
         }
         match self.check_store() {
-            Ok(missing) => (0..missing).for_each(|_| self.tally(Tally::Excused("file-removed-before-fork"))),
+            Ok(exceptions) => exceptions.into_iter().for_each(|name| self.tally(Tally::Excused(name))),
             Err(what) => self.fail_store(what),
         }
         self.store().is_over = true;
@@ -347,11 +347,22 @@ impl World<'_> {
         self.run_until(self.now.after(POLL));
     }
 
-    /// Returns the number of served files whose objects a lost history has removed.
-    fn check_store(&self) -> Result<usize, String> {
+    /// Returns the name of an exception for each file that needs one.
+    fn check_store(&self) -> Result<Vec<&'static str>, String> {
         let store = self.users.store.as_ref().expect("the run has a store");
         let served = self.served_attachments().ok_or("a shard has no primary to compare the store with")?;
-        if let Some(id) = store.objects.iter().find(|id| !served.contains_key(*id)) {
+
+        let mut held = BTreeMap::new();
+        let mut expected = Vec::new();
+        for tenant in store.tenants.iter().filter(|it| **it != relays::TENANT) {
+            let uploads = self.held_uploads(*tenant).ok_or("a shard's uploads cannot be read")?;
+            let sizes = served.values().filter(|it| it.tenant == *tenant).map(|it| it.size);
+            expected.push(sizes.chain(uploads.values().copied()).sum::<u64>());
+            held.extend(uploads);
+        }
+
+        if let Some(id) = store.objects.iter().find(|id| !served.contains_key(*id) && !held.contains_key(*id))
+        {
             return Err(format!(
                 "the store keeps the object {id}, which no message has: {:?}",
                 store.uploads[id]
@@ -364,17 +375,15 @@ impl World<'_> {
             return Err(format!("the store has lost the object {id} of a message that is served"));
         }
 
-        let bytes_of = |tenant: &TenantId| {
-            served.values().filter(|it| it.tenant == *tenant).map(|it| it.size).sum::<u64>()
-        };
-        let expected = Vec::from_iter(store.tenants.iter().filter(|it| **it != relays::TENANT).map(bytes_of));
         let counted = Vec::from_iter(self.running_edges().map(|it| {
             Vec::from_iter(it.attachment_bytes().filter(|it| it.0 != relays::TENANT).map(|it| it.1))
         }));
         if counted.iter().all(|it| *it != expected) {
             return Err(format!("the edges count {counted:?} bytes of attachments, expected {expected:?}"));
         }
-        Ok(missing.len())
+
+        let removed = missing.iter().map(|_| "file-removed-before-fork");
+        Ok(removed.chain(held.keys().map(|_| "upload-awaits-peers")).collect())
     }
 
     /// Each attachment that a served message describes, by its id.

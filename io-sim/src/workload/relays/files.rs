@@ -13,6 +13,8 @@ use super::extensions::{self, Extension, Probe};
 use super::sdk::SdkClient;
 use super::{Relays, Stage};
 use crate::observe::global::{Audit, GlobalEvent, Id};
+use crate::observe::history::clients::ClientEvent;
+use crate::observe::tally::Tally;
 use crate::workload::views::turn::ready;
 use crate::world::World;
 use crate::world::random::{Ppm, Random};
@@ -22,6 +24,8 @@ const FILES_MAX: usize = 4;
 const FILE_BYTES: u64 = 100;
 /// The share of bursts with an upload.
 const UPLOADS: Ppm = 400_000;
+/// From this shard release on, a message that returns from a peer takes its uploads back.
+const REBINDING_RELEASE: u32 = 4;
 
 type Sending = Pin<Box<dyn Future<Output = Result<(), Error>>>>;
 
@@ -33,6 +37,10 @@ struct Files {
     files: BTreeMap<Id, String>,
     /// The number of changes to any copy at the last search for such messages.
     changes: u64,
+    /// The client's region has been without the room after it had a file.
+    has_lost_room: bool,
+    /// The client's region has run an earlier release than [`REBINDING_RELEASE`] after a restore or a fork.
+    has_lost_before_upgrade: bool,
 }
 
 impl fmt::Debug for Files {
@@ -54,6 +62,8 @@ impl World<'_> {
             client,
             files: BTreeMap::new(),
             changes: 0,
+            has_lost_room: false,
+            has_lost_before_upgrade: false,
         }));
         relays.peers.values_mut().for_each(|peer| peer.world.add_global_store(seed));
         self.add_global_store(seed);
@@ -76,6 +86,10 @@ async fn send_file(client: Client) -> Result<(), Error> {
 impl Files {
     fn find_messages(&mut self, relays: &Relays) {
         let copies = relays.copies(self.client.region).borrow();
+        self.has_lost_room |= copies.copy(ROOM).is_none() && !self.files.is_empty();
+        self.has_lost_before_upgrade |=
+            relays.has_lost_history(self.client.region) && copies.release() < REBINDING_RELEASE;
+
         for entry in copies.copy(ROOM).into_iter().flat_map(|copy| &copy.entries) {
             if let Some(body) = entry.body.as_ref().filter(|it| it.starts_with(r#"{"attachments""#)) {
                 self.files.entry(entry.id).or_insert_with(|| {
@@ -83,6 +97,23 @@ impl Files {
                     Attachment::all_in(&body).pop().expect("the SDK reads its own description").id
                 });
             }
+        }
+    }
+
+    /// The exception that allows a wrong answer. Only the region of the upload has a row that can cause one.
+    fn exception(&self, relays: &Relays, probe: &Probe) -> Option<&'static str> {
+        let is_refused = probe.answer["error"]["name"] == "attachment_unknown";
+        let is_signed = probe.answer["download"]["url"].is_string();
+        let messages = self.files.values().filter(|file| probe.request["attachment"] == **file).count();
+
+        if probe.region != self.client.region {
+            None
+        } else if (is_refused || is_signed) && messages > 1 && relays.has_lost_history(probe.region) {
+            Some("global-file-named-twice")
+        } else if is_refused && self.has_lost_room && relays.dead.is_some() {
+            Some("global-file-of-void-deletion")
+        } else {
+            (is_refused && self.has_lost_before_upgrade).then_some("global-file-before-upgrade")
         }
     }
 }
@@ -112,13 +143,9 @@ impl Extension for Files {
         self.client.run(relays);
     }
 
-    fn probes(&self, relays: &Relays, audits: &[Audit]) -> Vec<Probe> {
-        // A message that returns from a peer, after a loss or a void deletion, is not bound to its upload again.
-        let origin = self.client.region;
-        let may_be_unbound = relays.has_lost_history(origin) || relays.dead.is_some();
-
+    fn probes(&self, _: &Relays, audits: &[Audit]) -> Vec<Probe> {
         let mut probes = Vec::new();
-        for audit in audits.iter().filter(|it| it.room == ROOM && !(it.region == origin && may_be_unbound)) {
+        for audit in audits.iter().filter(|it| it.room == ROOM) {
             for (id, file) in &self.files {
                 let id = format!("{id:?}");
                 if let Some(message) = audit.merged.iter().find(|it| it["origin"]["id"] == id) {
@@ -140,10 +167,13 @@ impl Extension for Files {
                 Some(file) => probe.answer["download"]["url"] == format!("global/{file}"),
                 None => probe.answer["error"]["name"] == "attachment_unknown",
             };
-            if !is_right {
+            if is_right {
+                relays.record(probe.region, GlobalEvent::Checked("downloads"));
+            } else if let Some(name) = self.exception(relays, probe) {
+                relays.events.push(ClientEvent::Tally(Tally::Excused(name)));
+            } else {
                 return Err(format!("{}, for the message {message}", probe.describe()));
             }
-            relays.record(probe.region, GlobalEvent::Checked("downloads"));
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use tigerchat_core::chat::comparison::{Comparison, ObjectState, Round, StoredObject};
 use tigerchat_core::edge::Edge;
 use tigerchat_core::machine::Machine as _;
-use tigerchat_core::types::{ClusterId, ShardId};
+use tigerchat_core::types::{ClusterId, ShardId, TenantId};
 use tigerchat_core::wire::chat::AnswerHead;
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::stores::{AttachmentPage, Origin};
@@ -33,11 +33,19 @@ pub(super) struct Custody {
     forked_by: Option<Operation>,
     /// While a check is due: no shard can have lost an upload whose URL ends after this time, in Unix milliseconds.
     lost_until: Option<u64>,
+    has_lost_history: bool,
 }
 
 impl Default for Custody {
     fn default() -> Self {
-        Self { markers: Vec::new(), cluster: CLUSTER, replaced: None, forked_by: None, lost_until: None }
+        Self {
+            markers: Vec::new(),
+            cluster: CLUSTER,
+            replaced: None,
+            forked_by: None,
+            lost_until: None,
+            has_lost_history: false,
+        }
     }
 }
 
@@ -93,6 +101,7 @@ impl World<'_> {
                 }
 
                 custody.lost_until = Some(last_url_end);
+                custody.has_lost_history = true;
                 if fork.cause != Operation::Restore {
                     custody.forked_by.get_or_insert(fork.cause);
                 } else if custody.cluster != fork.cluster {
@@ -193,6 +202,23 @@ impl World<'_> {
             }
         }
         true
+    }
+
+    /// The sizes of a tenant's unused uploads that wait for the peers of a global room. Only a fork or a restore allows any.
+    pub(super) fn held_uploads(&self, tenant: TenantId) -> Option<BTreeMap<String, u64>> {
+        let mut held = BTreeMap::new();
+        if !self.users.store.as_ref()?.custody.has_lost_history {
+            return Some(held);
+        }
+
+        for shard in self.shards() {
+            let chat = self.replica(self.primary_of(shard)?)?.machine();
+            let mut disks = self.blocks_of(shard);
+            held.extend(
+                chat.held_uploads(tenant, &mut AllBlocks { forest: chat.forest(), disks: &mut disks })?,
+            );
+        }
+        Some(held)
     }
 
     /// No time passes during the comparison, so one listing serves as both of its rounds.

@@ -1,0 +1,167 @@
+//! A fork that keeps an upload to a global room, and loses the message that a peer has.
+
+use zerocopy::{FromBytes as _, IntoBytes as _};
+
+use super::misses::{ADMIN, ANN, BOB, Peer, encode, regions};
+use super::*;
+use crate::chat::global::ExportQuery;
+use crate::chat::tables::{CopyState, GlobalRow, Row};
+use crate::store::rows::Source;
+use crate::types::RELEASE;
+use crate::wire::attachments::{AttachmentChange, AttachmentId, Garbage, Sweep, Upload};
+use crate::wire::chat::ANSWER_HEAD;
+use crate::wire::global::{GlobalChange, PeerPosition};
+use crate::wire::hex::Hex;
+use crate::wire::rooms::{Change, Finding, Guard, MemberList, Role, RoomKind, Settings, Subject};
+
+const KEEP_S: u32 = 30;
+
+fn upload(shard: &mut Harness, by: Subject<'_>) -> AttachmentId {
+    let upload = Upload {
+        size: 1.into(),
+        tenant_most: 9.into(),
+        user_most: 9.into(),
+        keep_s: KEEP_S.into(),
+        ..Upload::default()
+    };
+    let outcome =
+        shard.run_from_disk(&encode(Action::Attachment(by, AttachmentChange::Upload(&upload)), None));
+    assert_eq!(outcome.error, None);
+    AttachmentId::read_from_prefix(&outcome.chain.0).unwrap().0
+}
+
+fn let_uploads_become_due(shard: &mut Harness) {
+    for _ in 0..KEEP_S {
+        shard.run_from_disk(&encode(Action::Attachment(ADMIN, AttachmentChange::Forget(&[])), None));
+    }
+}
+
+fn record_history(shard: &mut Harness) {
+    let command = shard.chat.history_command().unwrap();
+    shard.flush();
+    shard.fetch(&command);
+    shard.chat.apply(shard.at(), 0, &command, &mut Vec::new(), &mut Vec::new());
+    assert_eq!(shard.chat.history_command(), None);
+}
+
+/// The objects that a sweep would remove. Its pages have two items.
+fn removals(shard: &mut Harness) -> Vec<AttachmentId> {
+    let space = u32::try_from(2 * size_of::<Garbage>()).unwrap() | Sweep::CHECKS_OWNERS;
+    let sweep = Sweep { space: space.into(), ..Sweep::default() };
+    let mut cursor = Vec::new();
+    let mut ids = Vec::new();
+    loop {
+        let mut answer = Vec::<u8>::new();
+        attachments::sweep(&shard.chat, &sweep, &cursor, &mut shard.disk, &mut answer).unwrap();
+        let mut items = Reader::new(&answer[ANSWER_HEAD..]);
+        let [next, _, garbage] = [(); 3].map(|()| items.long().unwrap());
+
+        ids.extend(Garbage::all(garbage).iter().filter(|it| it.removes > 0).map(|it| it.id));
+        if next.is_empty() {
+            return ids;
+        }
+        cursor = next.to_vec();
+    }
+}
+
+struct Forked {
+    home: Harness,
+    peer: Harness,
+    /// The file of bob's lost message.
+    named: AttachmentId,
+    /// Another upload of bob, and an upload of ann whose id the message quotes.
+    unused: [AttachmentId; 2],
+}
+
+impl Forked {
+    /// All uploads are due, and the home has yet to record its new history.
+    fn new() -> Self {
+        let mut old = Harness::of_release(RELEASE);
+        let mut peer = Peer::of(&mut old);
+        old.chat.set_history(1, false);
+        record_history(&mut old);
+
+        let named = upload(&mut old, BOB);
+        let unused = [BOB, ANN].map(|by| upload(&mut old, by));
+        old.flush();
+        let mut home = old.replica();
+
+        let body = format!(r#"["{0}","{0}","{1}"]"#, Hex(named.as_bytes()), Hex(unused[1].as_bytes()));
+        let lost = publish(Publish { body: body.as_bytes(), ..old.entry(BOB, 0) });
+        let guard = Guard { attachments: Some(named.as_bytes()), ..Guard::default() };
+        assert_eq!(old.run_from_disk(&encode(Action::Plain(lost), Some(guard))).error, None);
+        peer.catch_up(&mut old);
+
+        let_uploads_become_due(&mut home);
+        home.chat.set_history(2, false);
+        Self { home, peer: peer.shard, named, unused }
+    }
+
+    fn next_import(&mut self, after: PeerPosition) -> Vec<u8> {
+        let [eu, us] = regions();
+        let query = ExportQuery { tenant: TENANT, name: "r", ends: [us, eu], after, clock: 0 };
+        let mut answer = Vec::new();
+        global::export(&self.peer.chat, query, &mut self.peer.disk, &mut answer).unwrap();
+
+        let batch = &answer[ANSWER_HEAD + size_of::<PeerPosition>()..];
+        encode(Action::Global(ADMIN, GlobalChange::Import(batch)), None)
+    }
+
+    /// Brings the message back, and requires that nothing is removed before that.
+    fn catch_up(&mut self) {
+        assert_eq!(removals(&mut self.home), []);
+        record_history(&mut self.home);
+
+        let probe = self.next_import(PeerPosition::default());
+        let outcome = self.home.run_from_disk(&probe);
+        assert_eq!(removals(&mut self.home), []);
+
+        let entries = self.next_import(PeerPosition::read_from_prefix(&outcome.chain.0).unwrap().0);
+        assert_eq!(self.home.probe(&entries).seq, 1);
+    }
+}
+
+#[test]
+fn a_returned_message_keeps_its_file_until_it_is_erased() {
+    let mut forked = Forked::new();
+    forked.catch_up();
+    let Forked { mut home, named, unused, .. } = forked;
+    assert_eq!(removals(&mut home), unused);
+
+    // Without its due time, only the message's erasure can list the file.
+    let row = home.chat.attachment(&mut Source::new(&mut home.disk), TENANT, &named).unwrap();
+    let due = Garbage { id: named, due_s: row.due_s.into(), ..Garbage::default() };
+    home.run_from_disk(&encode(Action::Attachment(ADMIN, AttachmentChange::Forget(due.as_bytes())), None));
+
+    let epoch = home.chat.room(TENANT, "r").unwrap().epoch;
+    assert_eq!(home.run_from_disk(&home.erasing(epoch, 2, Finding::Nothing)).error, None);
+    assert_eq!(removals(&mut home), [unused[0], unused[1], named]);
+}
+
+#[test]
+fn an_immutable_room_holds_its_uploads_although_it_withholds_no_text() {
+    let mut forked = Forked::new();
+    let chat = &mut forked.home.chat;
+    let room = chat.rooms.find(&chat.forest, TENANT, "r").unwrap();
+    <GlobalRow as Row>::at_mut(&mut chat.forest, room).state_mut().flags |= CopyState::MADE_IMMUTABLE;
+    assert!(!chat.withholds(room));
+
+    forked.catch_up();
+    assert_eq!(removals(&mut forked.home), forked.unused);
+}
+
+#[test]
+fn a_page_of_held_uploads_does_not_end_the_sweep() {
+    let mut home = Forked::new().home;
+    record_history(&mut home);
+
+    let local = Subject { room: "local", ..ANN };
+    let mut list = Vec::new();
+    let members = MemberList::encode([("bob", Role::Member)], &mut list).unwrap();
+    let create = Change::Create { kind: RoomKind::Open, settings: Settings::default(), members };
+    assert_eq!(home.run_from_disk(&home.changing(local, 0, create, None)).error, None);
+
+    let later = upload(&mut home, local);
+    let_uploads_become_due(&mut home);
+    assert_eq!(removals(&mut home), [later]);
+}
