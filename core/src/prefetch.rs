@@ -5,6 +5,8 @@
 
 /// Bytes of a cache line.
 const CACHE_LINE: usize = 64;
+/// Items prefetched as one group: about as many loads as a CPU core can have in flight.
+pub(crate) const AHEAD: usize = 16;
 
 /// Prefetches every cache line of `value`.
 #[inline]

@@ -15,12 +15,9 @@ use super::Chat;
 use super::ids::RoomId;
 use super::rows::Tag;
 use super::tables::{self, number};
-use crate::prefetch::prefetch;
+use crate::prefetch::{AHEAD, prefetch};
 use crate::wire::chat::Command;
 use crate::wire::rooms::{Action, Guarded};
-
-/// Commands prefetched as one group: about as many loads as a CPU core can have in flight.
-pub(super) const AHEAD: usize = 16;
 
 impl Chat {
     /// Prefetches what a query reads of a room before it turns to the runs.

@@ -1,11 +1,11 @@
 //! The dispatch of each read query, which is answered from this replica's applied state.
 
+use super::answer::page_counts::PageCounts;
 use super::answer::{EPOCH_AT, Page, begin, refuse};
 use super::global::ExportQuery;
 use super::history::budget::BLOCKS_MAX;
 use super::history::pages::{self, Counted, Paging};
 use super::ids::{Person, RoomId};
-use super::inbox::page_counts::PageCounts;
 use super::inbox::{InboxQuery, marker_counts};
 use super::keys::search;
 use super::keys::search::KeySearch;

@@ -137,7 +137,7 @@ fn error(outcome: Outcome) -> ErrorCode {
     outcome.error.unwrap()
 }
 
-/// Commands are decoded [several at a time](prefetch::AHEAD), before the first of them is executed.
+/// Commands are decoded [several at a time](crate::prefetch::AHEAD), before the first of them is executed.
 #[test]
 fn execution_stops_at_a_malformed_command_or_at_the_request_limit() {
     let executed = |before: usize, between: &[u8]| {
@@ -148,7 +148,7 @@ fn execution_stops_at_a_malformed_command_or_at_the_request_limit() {
         assert_eq!(reply.len(), count * OUTCOME);
         count
     };
-    for before in 0..=2 * prefetch::AHEAD {
+    for before in 0..=2 * crate::prefetch::AHEAD {
         assert_eq!(executed(before, &[]), before + 1);
         // However many of these bytes the decoder consumes, one length puts the next command right after them.
         (1..=8).for_each(|len| assert_eq!(executed(before, &vec![0xff; len]), before));

@@ -41,7 +41,7 @@ const FOLDERS: &[(&str, Order)] = &[("chat", CHAT), ("client", CLIENT), ("edge",
 
 const CHAT: Order = &[
     &["mod"],
-    &["commands", "queries", "prefetch", "shape", "time_reset", "export", "lost"],
+    &["commands", "queries", "shape", "time_reset", "export", "lost"],
     &["fetch"],
     &["global"],
     &["people"],
@@ -55,7 +55,7 @@ const CHAT: Order = &[
     &["history"],
     &["answer"],
     &["retention"],
-    &["access", "long_names"],
+    &["access", "long_names", "prefetch"],
     &["rows"],
     &["buckets"],
     &["state"],

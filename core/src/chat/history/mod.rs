@@ -8,9 +8,9 @@ pub(super) mod pages;
 
 use self::budget::{BLOCKS_MAX, ReadBudget, or_partial};
 use super::Chat;
+use super::answer::page_counts::PageCounts;
 use super::answer::{begin, refuse};
 use super::ids::RoomId;
-use super::inbox::page_counts::PageCounts;
 use super::tables::{number, records};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};

@@ -18,9 +18,9 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::budget::{BlockBudget, or_partial};
+use crate::chat::answer::page_counts::PageCounts;
 use crate::chat::answer::{Page, begin, refuse};
 use crate::chat::ids::{Position, RoomId};
-use crate::chat::inbox::page_counts::PageCounts;
 use crate::chat::rows::messages::Summary;
 use crate::chat::tables::records::{self, RoomFields};
 use crate::chat::tables::{HAS_THREADS, lane, number};

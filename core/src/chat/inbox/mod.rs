@@ -2,7 +2,6 @@
 
 mod hiding;
 pub(super) mod marker_counts;
-pub(super) mod page_counts;
 mod read_markers;
 
 use alloc::vec::Vec;

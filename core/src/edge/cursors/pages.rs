@@ -6,9 +6,9 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::edge::upstream::Answer;
 use crate::types::TenantId;
-use crate::wire::chat::{KIND_MESSAGE, Query};
+use crate::wire::chat::{AnswerHead, KIND_MESSAGE, Query};
+use crate::wire::global::Entry;
 use crate::wire::rooms::{Asker, Marker, Subject};
 
 /// The most pages that a connection remembers.
@@ -41,8 +41,13 @@ struct PageMessage {
 
 impl CountedPages {
     /// Remembers the answer to a query, if it is a room's page with counts.
-    pub(crate) fn remember(&mut self, query: &[u8], answer: &Answer<'_>) {
-        let Some(page) = CountedPage::of(query, answer) else { return };
+    pub(crate) fn remember<'a>(
+        &mut self,
+        query: &[u8],
+        head: &AnswerHead,
+        entries: impl Iterator<Item = Entry<'a>>,
+    ) {
+        let Some(page) = CountedPage::of(query, head, entries) else { return };
         if self.pages.len() == PAGES_MAX {
             self.pages.remove(0);
         }
@@ -62,9 +67,9 @@ impl CountedPages {
 }
 
 impl CountedPage {
-    fn of(query: &[u8], answer: &Answer<'_>) -> Option<Self> {
-        let [ordinal, own] = answer.head.thread;
-        if ordinal == 0 || answer.head.error.is_some() {
+    fn of<'a>(query: &[u8], head: &AnswerHead, entries: impl Iterator<Item = Entry<'a>>) -> Option<Self> {
+        let [ordinal, own] = head.thread;
+        if ordinal == 0 || head.error.is_some() {
             return None;
         }
 
@@ -77,9 +82,9 @@ impl CountedPage {
         };
 
         let mut first = u64::MAX;
-        let mut last = Marker { epoch: answer.head.epoch, seq: 0, ordinal, own };
+        let mut last = Marker { epoch: head.epoch, seq: 0, ordinal, own };
         let mut messages = Vec::new();
-        for entry in answer.entries().take(answer.head.count as usize) {
+        for entry in entries.take(head.count as usize) {
             first = first.min(entry.seq);
             last.seq = last.seq.max(entry.seq);
             if entry.kind == KIND_MESSAGE {

@@ -87,7 +87,7 @@ impl Edge {
         answer.iter().for_each(|answer| client.floors.raise(shard, answer.commit));
         if let (Ok(answer), Purpose::Subscription { .. } | Purpose::History { .. }) = (&answer, read.purpose)
         {
-            client.cursors.pages.remember(&read.query, answer);
+            client.cursors.pages.remember(&read.query, &answer.head, answer.entries());
         }
 
         let to = match read.purpose {

@@ -4,9 +4,8 @@
 //! close together, so each stage computes all of its hashes before it prefetches.
 
 use super::Dedup;
-use crate::chat::prefetch::AHEAD;
 use crate::chat::tables::{KeyRow, Row as _, name_tag};
-use crate::prefetch::prefetch;
+use crate::prefetch::{AHEAD, prefetch};
 use crate::store::forest::Forest;
 use crate::wire::chat::Publish;
 

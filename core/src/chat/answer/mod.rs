@@ -1,9 +1,11 @@
 //! The writer of answers to queries.
 
+pub(super) mod page_counts;
+
 use alloc::vec::Vec;
 
+use self::page_counts::PageCounts;
 use super::ids::RoomId;
-use super::inbox::page_counts::PageCounts;
 use super::{Chat, NEVER_FULL};
 use crate::errors::ErrorCode;
 use crate::machine::PutAnswer;
