@@ -277,6 +277,7 @@ impl Record {
         self.end = self.end.max(at);
         let (place, kind) = match event {
             ClientEvent::BodyServed { replica, .. } => (self.lane_of(SHARD, *replica), "served"),
+            ClientEvent::Admission { place, .. } => (*place, "admission"),
             ClientEvent::Cluster(_, record) => match record.in_history().1 {
                 ClusterRecord::Shard(shard, what) => return self.observe(at, *shard, what),
                 ClusterRecord::Formatted { node, shard, replica } => {

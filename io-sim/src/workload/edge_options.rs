@@ -103,7 +103,7 @@ impl World<'_> {
         let Some(edge) = process.node.as_mut().and_then(|node| node.edge_mut()) else { return };
 
         for (shard, events) in edge.take_admission_traces() {
-            self.observe_client(ClientEvent::Admission { edge: number, shard, events });
+            self.observe_client(ClientEvent::Admission { edge: number, place, shard, events });
         }
     }
 

@@ -24,6 +24,7 @@ use crate::observe::tally::Tally;
 use crate::observe::wipes::WrongWipe;
 use crate::workload::notices::Notice;
 use crate::world::World;
+use crate::world::network::Place;
 
 /// Receives each [`ClientEvent`] with its virtual time. Returning `Break` stops the run.
 pub type ClientObserver<'a> = dyn FnMut(Instant, &ClientEvent) -> ControlFlow<()> + 'a;
@@ -206,6 +207,7 @@ pub enum ClientEvent {
     #[doc(hidden)]
     Admission {
         edge: usize,
+        place: Place,
         shard: ShardId,
         events: Vec<AdmissionEvent>,
     },
@@ -254,9 +256,7 @@ impl fmt::Display for ClientEvent {
             Self::Notice(notice) => write!(f, "operation: {notice:?}"),
             Self::Remains(remains) => remains.fmt(f),
             Self::WrongWipe(wrong) => wrong.fmt(f),
-            Self::Admission { edge, shard, events } => {
-                write!(f, "edge {edge}, shard {}: {events:?}", shard.0)
-            }
+            Self::Admission { edge, shard, events, .. } => write!(f, "edge {edge}: {shard:?}: {events:?}"),
             Self::Tally(tally) => write!(f, "tally: {tally:?}"),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),

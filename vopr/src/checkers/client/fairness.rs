@@ -111,7 +111,7 @@ impl Checker for Fairness {
     }
 
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
-        let ClientEvent::Admission { edge, shard, events } = event else { return Ok(()) };
+        let ClientEvent::Admission { edge, shard, events, .. } = event else { return Ok(()) };
         let session = self.sessions.entry((*edge, *shard)).or_default();
 
         let verdict = events.iter().try_for_each(|event| session.check(*event));
