@@ -1,6 +1,8 @@
 //! The export and the deletion of a user.
 
 use serde_json::{Value, json};
+use tigerchat_core::edge::{EdgeLimits, EdgeTimeouts};
+use tigerchat_core::io::EdgeEvent;
 
 use crate::edge::shards::{self, room};
 use crate::rooms::purges::{self, SECRET, TIME_MS};
@@ -86,6 +88,30 @@ fn no_text_of_an_erased_user_stays_in_a_reply_or_on_a_disk() {
         }
     }
     purges::assert_purged_after(harness, TIME_MS);
+}
+
+#[test]
+fn a_deletion_refuses_a_backends_waiting_writes_in_the_users_name() {
+    let harness = &mut harness();
+    team(harness);
+    harness.add_edge_with_timeouts(503, EdgeLimits::for_shard(2 * 4032, 4), EdgeTimeouts::recommended());
+    harness.pass(500);
+    let mut server = harness.user(1, "server");
+    let mut backend = harness.user(2, "server");
+    backend.ok(harness, "subscribe", json!({"room": "team"}));
+    harness.pass(500);
+
+    let connection = backend.connection;
+    let bytes = br#"{"id":900,"as":"ada","publish":{"room":"team","body":"x"}}"#;
+    harness.turn(2, (0..400).map(|_| EdgeEvent::Frame { connection, bytes }));
+    server.ok(harness, "user_delete", json!({"user": "ada", "erase": true}));
+    harness.pass(500);
+
+    let mut replies = harness.frames(connection);
+    replies.retain(|frame| frame.starts_with(r#"{"id":900,"#));
+    let refused = replies.iter().filter(|reply| reply.contains("overloaded")).count();
+    assert_eq!(replies.len(), 400);
+    assert!((1..=400 - 64).contains(&refused), "{refused}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The life of a connection in all components: its opening, its logins and its end.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::Edge;
 use crate::chat::is_long_name;
@@ -12,6 +13,9 @@ use crate::edge::shards::Shard;
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, Transport};
 use crate::types::{ConnectionId, ShardId, TenantId};
+
+/// A revocation up to this age refuses the waiting writes in its user's name.
+const RECENT_REVOCATION: Duration = Duration::from_secs(90);
 
 impl Edge {
     pub(super) fn on_opened(&mut self, connection: ConnectionId, transport: Transport, token: Option<&[u8]>) {
@@ -183,6 +187,14 @@ impl Edge {
             for connection in self.connections.holders().issued_before((tenant, user, before_ms), user_of) {
                 self.close_with(connection, ErrorCode::TokenRevoked, CloseCode::TOKEN_REVOKED);
                 self.shards.iter_mut().for_each(|shard| shard.upstream.drop_waiting_writes(connection));
+            }
+
+            // An edge that starts also learns of old revocations, which precede all its writes.
+            let age = Duration::from_millis(self.env.unix_ms().saturating_sub(before_ms));
+            if let Some(user) = user.filter(|_| age < RECENT_REVOCATION) {
+                for shard in self.shards.iter_mut() {
+                    shard.upstream.session.note_revocation(tenant, user, self.env.now.mono);
+                }
             }
         }
     }

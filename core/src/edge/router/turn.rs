@@ -65,6 +65,9 @@ impl Edge {
         self.fanout(shard).report_rest();
         self.sender(shard).run();
         self.shards.get_mut(shard).upstream.send_requests(&mut self.env);
+
+        let revoked = self.shards.get_mut(shard).upstream.session.take_revoked_waiters();
+        self.give_up(revoked, ErrorCode::Overloaded);
         self.resume_reads(shard);
     }
 
@@ -184,6 +187,7 @@ impl Edge {
         self.each_shard(|edge, shard| {
             edge.fanout(shard).retry_refused_reports();
             let upstream = &mut edge.shards.get_mut(shard).upstream;
+            upstream.session.forget_old_revocations();
             let mut overdue = upstream.session.overdue(edge.env.now.mono);
             overdue.extend(upstream.parked.drop_overdue(&edge.env));
             edge.give_up(overdue, ErrorCode::OutcomeUnknown);

@@ -7,6 +7,7 @@
 mod admission;
 mod backlog;
 mod budget;
+mod revoked;
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -18,6 +19,7 @@ pub use self::admission::AdmissionEvent;
 use self::admission::Charge;
 use self::backlog::Backlog;
 use self::budget::Budget;
+use self::revoked::RevokedUsers;
 use super::pending::{Waiter, Waiting};
 use crate::edge::config::EdgeTimeouts;
 use crate::edge::env::Env;
@@ -126,6 +128,7 @@ pub(crate) struct Session {
     resends: u32,
     next_number: u64,
     backlog: Backlog,
+    revoked: RevokedUsers,
     budget: Budget,
     /// The clients' commands in all unanswered requests. They count against the budget.
     admitted: usize,

@@ -76,11 +76,11 @@ impl EdgeSession {
                 self.tenants.arrive(tenant.0.into());
                 self.connections.entry(tenant).or_default().arrive(connection.0);
             }
-            AdmissionEvent::Admitted(connection) => {
+            AdmissionEvent::Admitted(connection) | AdmissionEvent::Skipped(connection) => {
                 let tenant = self.tenant_of(connection).ok_or("a command was admitted that did not wait")?;
                 self.tenants.admit("tenant", tenant.0.into())?;
                 self.connections.entry(tenant).or_default().admit("connection", connection.0)?;
-                self.unanswered += 1;
+                self.unanswered += usize::from(matches!(event, AdmissionEvent::Admitted(_)));
             }
             AdmissionEvent::Ended(commands) => self.unanswered -= commands,
             AdmissionEvent::Refused => {

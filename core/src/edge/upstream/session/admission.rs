@@ -46,6 +46,8 @@ pub enum AdmissionEvent {
     Refused,
     /// The connection's waiting commands were dropped, because its token was revoked.
     Revoked(ConnectionId),
+    /// The connection's oldest waiting command was refused at its turn, because its user was revoked.
+    Skipped(ConnectionId),
 }
 
 impl Session {
@@ -105,6 +107,13 @@ impl Session {
             }
 
             let Some(Ticket { waiter, since }) = self.backlog.peek(&mut self.encoded) else { return };
+            if self.revoked.refuses(&self.encoded, since) {
+                self.backlog.pop();
+                self.revoked.refused.push(waiter);
+                self.record(AdmissionEvent::Skipped(waiter.connection));
+                continue;
+            }
+
             // A command that has timed out must not make the others in its request time out.
             let since = if waiter.what == Waiting::Nobody { now } else { since };
             if !self.append(waiter, since, pool) {

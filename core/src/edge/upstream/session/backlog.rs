@@ -85,6 +85,10 @@ impl Backlog {
         self.queue_of(connection).is_some()
     }
 
+    pub(super) fn oldest_arrival(&self) -> Option<Instant> {
+        self.cells.iter().filter_map(|cell| cell.ticket).map(|ticket| ticket.since).min()
+    }
+
     fn queue_of(&self, id: ConnectionId) -> Option<&ConnectionQueue> {
         self.connections.find(hash_connection(id), |it| it.id == id)
     }
