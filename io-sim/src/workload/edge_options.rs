@@ -31,6 +31,8 @@ pub(crate) struct EdgeOptions {
     pub(crate) filters_feeds: bool,
     /// The cap on each budget of commands. A small cap makes the users' bursts wait for their turns.
     pub(crate) budget_max: Option<usize>,
+    /// The most pages whose counts a connection remembers for its read markers.
+    counted_pages_max: Option<usize>,
 }
 
 impl EdgeOptions {
@@ -46,12 +48,16 @@ impl EdgeOptions {
             .then(|| (*random.pick(&[100, 250, 500]), *random.pick(&[8, 16, 40])));
         let filters_feeds = Random::new(seed, "feed filter", 0).chance(FILTERED);
         let budget_max = random.chance(BUDGETED).then(|| *random.pick(&[4, 8, 16, 1_024]));
-        Self { counts_above, user_rate, filters_feeds, budget_max }
+        let counted_pages_max = *random.pick(&[None, Some(1), Some(256)]);
+        Self { counts_above, user_rate, filters_feeds, budget_max, counted_pages_max }
     }
 
     pub(crate) fn apply(self, edge: &mut Edge) {
         if let Some(budget_max) = self.budget_max {
             edge.trace_admission(budget_max);
+        }
+        if let Some(pages) = self.counted_pages_max {
+            edge.set_counted_pages_max(pages);
         }
         if let Some(users) = self.counts_above {
             edge.set_presence_counts_above(users);

@@ -11,9 +11,6 @@ use crate::wire::chat::{AnswerHead, KIND_MESSAGE, Query};
 use crate::wire::global::Entry;
 use crate::wire::rooms::{Asker, Marker, Subject};
 
-/// The most pages that a connection remembers.
-const PAGES_MAX: usize = 4;
-
 #[derive(Debug, Default)]
 pub(crate) struct CountedPages {
     /// The oldest is first.
@@ -46,9 +43,10 @@ impl CountedPages {
         query: &[u8],
         head: &AnswerHead,
         entries: impl Iterator<Item = Entry<'a>>,
+        pages_max: usize,
     ) {
         let Some(page) = CountedPage::of(query, head, entries) else { return };
-        if self.pages.len() == PAGES_MAX {
+        if self.pages.len() >= pages_max {
             self.pages.remove(0);
         }
         self.pages.push(page);

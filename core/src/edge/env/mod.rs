@@ -78,6 +78,8 @@ pub(crate) struct Env {
     /// Markers with a sequence that one of their connection's pages has resolved, and those that none has.
     pub(crate) marker_cache_hits: u64,
     pub(crate) marker_cache_misses: u64,
+    /// The most pages whose counts a connection remembers.
+    pub(crate) counted_pages_max: usize,
     /// In a simulation that traces the admission of commands, the largest budget of a session.
     pub(crate) traced_budget: Option<usize>,
     lineage: Lineage,
@@ -112,6 +114,7 @@ impl Env {
             later_history_refusals: AtomicU64::new(0),
             marker_cache_hits: 0,
             marker_cache_misses: 0,
+            counted_pages_max: 4,
             traced_budget: None,
             lineage: Lineage::default(),
             aligns_ticks: false,

@@ -87,7 +87,12 @@ impl Edge {
         answer.iter().for_each(|answer| client.floors.raise(shard, answer.commit));
         if let (Ok(answer), Purpose::Subscription { .. } | Purpose::History { .. }) = (&answer, read.purpose)
         {
-            client.cursors.pages.remember(&read.query, &answer.head, answer.entries());
+            client.cursors.pages.remember(
+                &read.query,
+                &answer.head,
+                answer.entries(),
+                self.env.counted_pages_max,
+            );
         }
 
         let to = match read.purpose {

@@ -136,6 +136,12 @@ impl Edge {
         self.env.routing.set_shares(tenants);
     }
 
+    /// For the simulator: sets the most pages whose counts a connection remembers, which is at least one.
+    #[doc(hidden)]
+    pub fn set_counted_pages_max(&mut self, pages: usize) {
+        self.env.counted_pages_max = pages.max(1);
+    }
+
     /// For the simulator: caps each shard's budget of commands, and records their admission. Call it on a new edge.
     #[doc(hidden)]
     pub fn trace_admission(&mut self, budget_max: usize) {
