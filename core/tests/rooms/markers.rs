@@ -124,6 +124,23 @@ fn a_marker_among_only_unread_messages_reads_no_history() {
 }
 
 #[test]
+fn a_marker_that_one_message_has_crossed_reads_no_history() {
+    for is_own in [false, true] {
+        let harness = &mut harness();
+        let (mut ada, mut bob) = team(harness);
+        mixed_entries(harness, &mut ada, &mut bob);
+        let seq = ada.send(harness, "team", "marked");
+        let author = if is_own { &mut bob } else { &mut ada };
+        author.send(harness, "team", "crossing");
+        let before = evict_history(harness, &mut bob);
+
+        let unread = u64::from(!is_own);
+        assert_eq!(mark(harness, &mut bob, json!({"seq": seq})), Marked { unread, queries: 0 });
+        assert_eq!(block_reads(harness), before);
+    }
+}
+
+#[test]
 fn an_op_reads_history_only_for_a_marker_of_the_rooms_epoch() {
     let harness = &mut harness();
     let (mut ada, mut bob) = team(harness);

@@ -125,6 +125,10 @@ impl Chat {
         let later_entries = self.details(id).last_message.get().saturating_sub(position);
         if self.has_only_unread_messages(id, row) {
             marker.ordinal -= later_entries;
+        } else if later_entries == 1 && position + 1 == self.room_row(id).head {
+            // One message has crossed the marker. Before the head, `last_message` may be a guess.
+            marker.ordinal -= 1;
+            marker.own -= u64::from(row.last_own.get() > position);
         } else if later_entries > RECENT_MAX {
             return Ok(());
         } else if self.marker_needs_history(id, row, seq) {
