@@ -20,8 +20,8 @@ use crate::types::{Address, EdgeId, Instant, Now, ReplicaId};
 use crate::vsr::replica::Replica;
 use crate::wire::receipt::ReceiptKey;
 
-/// Executing this many bytes of markers or private messages takes longer than to sign, send and verify one more batch.
-const LONG_EXECUTION: usize = 2 * 1024;
+/// Executing this many bytes takes longer than to sign, send and verify one more batch.
+const LONG_EXECUTION: usize = 8 * 1024;
 /// A busy loop visits its idle replicas this often, because they may wait for a buffer or for their steward's next step.
 const VISIT_EVERY: Duration = Duration::from_millis(5);
 
