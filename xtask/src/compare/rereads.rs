@@ -10,8 +10,8 @@ use super::tigerchat::{TigerChat, framed};
 use crate::repository::{Outcome, output_of};
 
 const ROOMS: usize = 20_000;
-/// The rooms whose reads are in flight together.
-const BATCH: usize = 16;
+/// The rooms whose reads are in flight together, within the limit of one connection.
+const BATCH: usize = 4;
 const REPEATS_MAX: usize = 5;
 
 /// The state of the cluster between two passes, which read through the first node.
