@@ -126,6 +126,8 @@ def test_a_standby_takes_over_with_and_without_loss(tmp_path):
         assert loss.rejoin().count("was added during the cut") == 3
         site.heals()
 
+        # The files of the shard that was added during the cut are still there.
+        site.ctl("reconcile", "--out", site.folder / "added.jsonl")
         site.ctl("--yes", "region", "remove", "main")
         site.ctl("tenant", "create", "late", "--shards", 1)
         assert {row["tenant"]: row["id"] for row in site.rows("tenant", "list")}["late"] == 1001
