@@ -15,9 +15,9 @@ from servers import BINARY, wait_until
 from transports import Grpc, Rest
 
 
-def assert_closed(client):
+def assert_closed(client, causes=("removed",)):
     error = client.receive()["error"]
-    assert error["code"] == 16016 and "removed" in error["message"]
+    assert error["code"] == 16016 and any(cause in error["message"] for cause in causes)
     with pytest.raises(ConnectionClosed):
         client.receive()
 
@@ -38,7 +38,8 @@ def test_removing_a_key_or_a_tenant_ends_only_its_connections(serve):
     assert all("whoami" in client.call("whoami") for client in (renewed, static))
     configure(node, "", **{"tigerchat.toml": before})
     assert_closed(renewed)
-    assert_closed(static)
+    # The reload removes its token too, and either removal may close it first.
+    assert_closed(static, ("removed", "an operator closed"))
     assert "whoami" in other.call("whoami")
 
 
