@@ -16,7 +16,6 @@ use crate::pool::SharedBuffer;
 use crate::store::grid::block::{self, BlockRef};
 use crate::store::layout::SECTOR;
 use crate::store::sector::Zone;
-use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::disk_token::Waits;
 use crate::vsr::replica::Replica;
 
@@ -117,7 +116,6 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn on_sectors_read(&mut self, id: u32, image: Option<&SharedBuffer>) {
         let Some(at) = self.blocks.sector_reads.iter().position(|read| read.id == id) else { return };
         let read = self.blocks.sector_reads.remove(at);
-        self.mark(Mark::SectorsRead);
         self.blocks.caches.misses += 1;
 
         let place = self.config.place(Zone::Grid).under(self.sealing.as_deref());

@@ -163,7 +163,6 @@ marks! {
     ReleaseEnds = "release: a replica whose binary is too old ends",
     IdleBegun = "idle mode: the primary slows its heartbeats",
     IdleWoken = "idle mode: a replica wakes",
-    SectorsRead = "reads: only some sectors of a block are read",
 }
 
 /// The marks that a replica reached since it was opened.
