@@ -7,6 +7,7 @@
 mod admission;
 mod backlog;
 mod budget;
+mod primary;
 mod revoked;
 
 use alloc::collections::VecDeque;
@@ -26,14 +27,11 @@ use crate::edge::env::Env;
 use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::{Draft, Pool, SharedBuffer};
 use crate::shard::batching;
-use crate::shard::membership::Members;
 use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, ReplicaId, ShardId};
 use crate::wire::chat::{COMMANDS_MAX, OUTCOME};
 use crate::wire::codec::Reader;
 use crate::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
 use crate::wire::flags::eviction::SESSIONS_FULL;
-use crate::wire::flags::ping_client::SEARCHING;
-use crate::wire::flags::pong_client::{NO_QUORUM, NORMAL, SHARD_FULL};
 use crate::wire::flags::relay::PASSED_ON;
 use crate::wire::frame::{Command, Frame, FrameHeader};
 use crate::wire::rooms::Guarded;
@@ -438,89 +436,6 @@ impl Session {
         self.spare.push(waiters);
     }
 
-    pub(super) fn on_pong(&mut self, frame: &Frame, now: Instant, pool: &Pool, effects: &mut EdgeEffects) {
-        let view = frame.header.view.get();
-        let normal = frame.header.flags.get() & NORMAL != 0;
-        let Some(primary) = frame.header.primary() else { return };
-        if !normal || view < self.view || !self.replicas.contains(&primary) {
-            return;
-        }
-        let other = self.primary != primary;
-        (self.view, self.primary) = (view, primary);
-        if other {
-            // The new primary may be directly reachable: drop the relay and restart the search.
-            (self.relay, self.search, self.full) = (None, None, None);
-            self.begin_search(now);
-        }
-        let Some(by) = self.answered_by(frame, now) else { return };
-        let relay = (by != self.primary).then_some(by);
-        (self.heard, self.has_quorum) = (now, frame.header.flags.get() & NO_QUORUM == 0);
-        self.full = (frame.header.flags.get() & SHARD_FULL != 0).then_some(now);
-        let is_awaited = self.search.take().is_some();
-        if relay.is_none() || is_awaited {
-            self.relay = relay;
-        }
-        if is_awaited {
-            self.resends = if other { 0 } else { self.resends + 1 };
-            if self.session == 0 { self.register(now, pool, effects) } else { self.send_again(now, effects) }
-        }
-    }
-
-    /// The replica through which this pong proves a route to the primary: the primary itself or a relaying
-    /// backup.
-    fn answered_by(&self, pong: &Frame, now: Instant) -> Option<ReplicaId> {
-        let Some(Address::Replica { replica, .. }) = pong.header.from() else { return None };
-        let asked = pong.header.ping_time();
-        let is_new = asked.is_some_and(|asked| now.since(asked) < self.timeouts.answer_lifetime);
-        let counts = if replica == self.primary {
-            // A new primary sends an unsolicited pong, which does not prove that it can receive from this edge.
-            is_new || self.relay.is_none()
-        } else {
-            is_new && pong.header.flags.get() & PASSED_ON != 0
-        };
-        counts.then_some(replica)
-    }
-
-    /// Starts pinging all replicas until a primary confirms that it leads.
-    pub(super) fn begin_search(&mut self, now: Instant) {
-        if self.search.is_none() {
-            let wait = self.timeouts.search_min;
-            self.search = Some(Search { since: now, at: now.after(wait), wait });
-        }
-    }
-
-    /// Adopts a newer membership.
-    pub(super) fn on_members(&mut self, members: &Members, now: Instant) {
-        if members.number > self.members && !members.is_unknown() {
-            self.members = members.number;
-            self.replicas = members.ids().collect();
-            self.relay = self.relay.filter(|relay| self.replicas.contains(relay));
-            if !self.replicas.contains(&self.primary) {
-                self.primary = self.replicas[0];
-                self.begin_search(now);
-            }
-        }
-    }
-
-    /// Adopts the directory's list of replicas. Members with higher ids are newer than that list.
-    pub(super) fn on_placement(&mut self, placed: &[ReplicaId], now: Instant) {
-        self.replicas.retain(|id| self.members > 0 && Some(id) > placed.last() && !self.mirrors.contains(id));
-        self.replicas.splice(..0, placed.iter().copied());
-        self.relay = self.relay.filter(|relay| self.replicas.contains(relay));
-        if !self.replicas.contains(&self.primary) {
-            self.primary = self.replicas[0];
-            self.begin_search(now);
-        }
-    }
-
-    /// Adopts configured replicas if one of them is new, until a replica reports the members again.
-    pub(crate) fn on_configured(&mut self, configured: &[ReplicaId], now: Instant) {
-        if configured.iter().any(|id| !self.replicas.contains(id)) {
-            self.members = 0;
-            self.on_placement(configured, now);
-        }
-    }
-
     /// The newest session that the edge has had.
     pub(crate) fn last(&self) -> u64 {
         self.session.max(self.lost)
@@ -529,17 +444,6 @@ impl Session {
     /// Prepares a new state for a shard with which the edge has had the session `last`, which may still exist.
     pub(super) fn resume_after(&mut self, last: u64) {
         (self.lost, self.primary) = (last, self.replicas[0]);
-    }
-
-    /// Whether a primary with a quorum has answered within this time.
-    pub(crate) fn has_answered(&self, now: Instant, within: Duration) -> bool {
-        self.session != 0 && self.has_quorum && now.since(self.heard) < within
-    }
-
-    /// The next replica in round-robin order.
-    pub(crate) fn next_replica(&self, after: ReplicaId) -> ReplicaId {
-        let at = self.replicas.iter().position(|replica| *replica == after).map_or(0, |at| at + 1);
-        self.replicas[at % self.replicas.len()]
     }
 
     /// Accepts a reply only if it matches this session's oldest request by number and by digest (H46).
@@ -635,11 +539,6 @@ impl Session {
         overdue
     }
 
-    /// Whether the primary has answered recently and has a quorum.
-    pub(crate) fn reaches_primary(&self, now: Instant) -> bool {
-        self.has_answered(now, self.timeouts.not_ready)
-    }
-
     /// Handles an eviction: all unanswered requests wait for a new session, in the same order.
     ///
     /// Evictions from an older view are ignored. A deposed primary that never executed the registration does
@@ -714,37 +613,6 @@ impl Session {
         let mut frame = self.frame(Command::Request);
         frame.payload = Some(draft.seal());
         effects.push(self.to_primary(frame));
-    }
-
-    /// Renews the lease. Searches for a primary that has long been silent, even if no request is pending.
-    pub(super) fn renew(&mut self, now: Instant, effects: &mut EdgeEffects) {
-        if self.session != 0 && now.since(self.heard) >= self.timeouts.primary_silent {
-            self.begin_search(now);
-        }
-        self.ping(now, effects);
-    }
-
-    /// Pings every replica. If the primary may be unreachable, also asks the backups to forward the ping.
-    fn ping(&self, now: Instant, effects: &mut EdgeEffects) {
-        let is_late = |search: &Search| now.since(search.since) >= self.timeouts.cut_off;
-        let is_cut_off = self.relay.is_some() || self.search.as_ref().is_some_and(is_late);
-        let searching = if self.search.is_some() { SEARCHING } else { 0 };
-        for replica in self.copies() {
-            let mut frame = self.frame(Command::PingClient);
-            frame.header.set_session(self.session);
-            frame.header.set_ping_time(now);
-            frame.header.flags = (searching | if is_cut_off { PASSED_ON } else { 0 }).into();
-            effects.push(EdgeEffect::Send { to: self.address(replica), frame });
-        }
-    }
-
-    /// Handles a lost connection to a replica. If it was the primary or the relay, starts a search for the
-    /// primary.
-    pub(crate) fn on_peer_reset(&mut self, replica: ReplicaId, now: Instant, effects: &mut EdgeEffects) {
-        if replica == self.primary || Some(replica) == self.relay {
-            self.begin_search(now);
-            self.ping(now, effects);
-        }
     }
 }
 
