@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-use super::balancer::place;
+use super::balancer::{balance_new, place};
 use super::codec::Field as _;
 use super::observed::{NodeReport, Observed, Sighting};
 use super::recovery::Recovery;
@@ -15,7 +15,7 @@ use super::roster::{PeerEntry, TenantKeys};
 use super::splits::{self, SplitPart};
 use super::state::{Change, Directory, NewShard, NodeEntry, NodeId, NodeState, Settings, Sizes, TenantEntry};
 use crate::errors::ErrorCode;
-use crate::order::{self, Collect as _};
+use crate::order;
 use crate::shard::map::{DIRECTORY, FIRST_SHARD, SYSTEM, TENANT_SHARDS_MAX};
 use crate::types::{ReplicaId, ShardId, TenantId};
 
@@ -293,13 +293,23 @@ pub struct Founding {
     pub directory_sizes: Sizes,
     /// For a new cluster, its number of shards and their sizes.
     pub shards: Option<(u32, Sizes)>,
-    /// What each node is assumed to have.
+    /// What each voter's node is assumed to have.
     pub memory_mib: u64,
 }
 
 impl Founding {
     /// The first change, for a cluster whose first shard is running. The directory's group goes on the same nodes.
     pub fn change(&self) -> Result<Change, Refusal> {
+        self.change_for(None, &|_| None)
+    }
+
+    /// Like [`Self::change`], but new shards also go on the nodes that have a memory `budget`. Given the first shard's
+    /// leader, they are placed so that the balancer has nothing to do.
+    pub(super) fn change_for(
+        &self,
+        first_leader: Option<NodeId>,
+        budget: &dyn Fn(NodeId) -> Option<u64>,
+    ) -> Result<Change, Refusal> {
         let (mut directory, mut shards) = self.begin()?;
         let replicas = self.hosts().into_iter().map(|node| (ReplicaId(node.0), node)).collect();
         let first = NewShard {
@@ -312,7 +322,12 @@ impl Founding {
         added.or_else(|_| invalid("the first shard's sizes are invalid"))?;
         shards.push(first);
         if let Some((count @ 2.., sizes)) = &self.shards {
-            shards.extend(new_shards(&directory, &self.assumed(), (count - 1, self.voters.len()), sizes)?);
+            let observed = self.assumed(budget);
+            let mut new = new_shards(&directory, &observed, (count - 1, self.voters.len()), sizes)?;
+            if let Some(leader) = first_leader {
+                balance_new(directory, observed, leader, &mut new);
+            }
+            shards.extend(new);
         }
         Ok(Change::Found {
             nodes: self.nodes.clone(),
@@ -370,13 +385,19 @@ impl Founding {
         Ok((directory, shards))
     }
 
-    /// The voters' nodes are up, because the first shard has started. Others may not be.
-    fn assumed(&self) -> Observed {
-        let report = NodeReport { memory_mib: self.memory_mib, ..NodeReport::default() };
-        let sighting = Sighting { silent: Duration::ZERO, up_for: Some(Duration::MAX), report };
-        Observed {
-            nodes: self.hosts().into_iter().map(|node| (node, sighting.clone())).collect_map(),
-            barred: Vec::new(),
+    /// The voters' nodes are up, because the first shard has started. Another node is up if it has a `budget`.
+    fn assumed(&self, budget: &dyn Fn(NodeId) -> Option<u64>) -> Observed {
+        let hosts = self.hosts();
+        let mut observed = Observed::default();
+        for node in self.nodes.iter().map(|node| node.id) {
+            let known = if hosts.contains(&node) { Some(self.memory_mib) } else { budget(node) };
+            let Some(memory_mib) = known else { continue };
+
+            let report = NodeReport { memory_mib, ..NodeReport::default() };
+            observed
+                .nodes
+                .insert(node, Sighting { silent: Duration::ZERO, up_for: Some(Duration::MAX), report });
         }
+        observed
     }
 }

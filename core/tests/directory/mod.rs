@@ -2,6 +2,7 @@
 //! continues it with those of the configuration, and `golden-recovery.log`, `golden-regions.log` or `golden-upgraded.log`
 //! continues both. None is ever edited.
 
+mod first_placement;
 mod health;
 
 use std::time::Duration;

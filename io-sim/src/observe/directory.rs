@@ -150,6 +150,7 @@ impl World<'_> {
             Some(4 | 9) => NodeMessage::Support,
             Some(7) => NodeMessage::Refetch,
             Some(8) => NodeMessage::Disk,
+            Some(12 | 13) => NodeMessage::RollCall,
             Some(tag) => panic!("the coverage of agents' messages lacks the type {tag}"),
         };
         if self.cluster.seen.messages.insert(message) {

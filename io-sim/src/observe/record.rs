@@ -144,6 +144,7 @@ pub enum NodeMessage {
     Support,
     Refetch,
     Disk,
+    RollCall,
 }
 
 /// What a client did or learned.

@@ -49,11 +49,12 @@ pub(crate) enum Count {
     LostRegions,
     Handovers,
     AtStages,
+    RollCall,
 }
 
 /// In the order of [`Count`]: its name, and its minimum in 1,000 runs, which is about a third of the usual number.
 /// It is lower for a count to which few runs add.
-const ROWS: [(&str, u64); 34] = [
+const ROWS: [(&str, u64); 35] = [
     ("runs", 0),
     ("acknowledged messages", 120_000),
     ("messages acknowledged during an outage", 4_000),
@@ -88,6 +89,7 @@ const ROWS: [(&str, u64); 34] = [
     ("lost regions", 9),
     ("handovers", 30),
     ("faults at a stage", 450),
+    ("runs with a roll call", 9),
 ];
 
 /// Whether a rejoin had each kind of restriction to repeat, and a newer message to spare.
@@ -153,6 +155,7 @@ impl Activity {
             Record::Sent(NodeMessage::Transfer) => &[Count::Transfer],
             Record::Sent(NodeMessage::Support) => &[Count::Support],
             Record::Sent(NodeMessage::Refetch) => &[Count::Refetch],
+            Record::Sent(NodeMessage::RollCall) => &[Count::RollCall],
             Record::Reconciled(found) if covers_every_kind(found) => &[Count::Reconciliations],
             Record::RestartedEmpty(_) => &[Count::EmptyRestarts],
             Record::Refused => &[Count::Refusals],

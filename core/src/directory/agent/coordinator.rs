@@ -96,7 +96,9 @@ impl Agent {
             shards: self.config.shards.map(|count| (count, self.config.sizes.clone())),
             memory_mib: self.config.memory_mib,
         };
-        self.propose(&founding.change()?).map(Some)
+        let change =
+            founding.change_for(Some(NodeId(report.id.0)), &|node| self.roll_call.budget(node, self.now))?;
+        self.propose(&change).map(Some)
     }
 
     /// Proposes the change for a request. Returns `None` if the directory is already as it asks. A temporary refusal means
@@ -156,7 +158,10 @@ impl Agent {
             return;
         }
         if !self.directory().exists() {
-            if let Some(Err(refusal)) = self.config.shards.map(|_| self.found()) {
+            if self.config.shards.is_some()
+                && self.call_roll()
+                && let Err(refusal) = self.found()
+            {
                 self.note_problem(format!("cannot create the directory: {refusal}"));
             }
             return;

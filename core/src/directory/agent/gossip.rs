@@ -60,6 +60,12 @@ pub(super) enum Message {
         holds_release: bool,
         release: u32,
     },
+    /// Asks a node of a new cluster whether it is up.
+    RollCall,
+    /// Answers [`Self::RollCall`] with the sender's memory budget.
+    Present {
+        memory_mib: u64,
+    },
 }
 variants!(Message:
     1 => Heartbeat { log_end, report },
@@ -69,6 +75,8 @@ variants!(Message:
     7 => Refetch { offset },
     8 => Disk { disk },
     9 => Release { name, holds_release, release },
+    12 => RollCall {},
+    13 => Present { memory_mib },
 );
 
 #[derive(Debug)]
@@ -148,6 +156,8 @@ impl Agent {
                 self.send(from, &Message::Heartbeat { log_end: self.log.end(), report: None });
             }
             (Message::Disk { disk }, Some(node)) => self.record_disk(node, disk),
+            (Message::RollCall, Some(node)) => self.on_roll_call(node),
+            (Message::Present { memory_mib }, Some(node)) => self.on_present(node, memory_mib),
             (Message::Transfer { shard, view, to }, Some(_)) => {
                 self.outputs.push_back(Output::Order(Order::Transfer { shard, view, to }));
             }

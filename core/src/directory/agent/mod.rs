@@ -14,6 +14,7 @@ mod extension;
 mod gossip;
 mod hosting;
 mod inventory;
+mod roll_call;
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -29,6 +30,7 @@ pub use self::extension::Profile;
 use self::gossip::Gossip;
 use self::hosting::Hosted;
 use self::inventory::Inventory;
+use self::roll_call::RollCall;
 use super::log::DirectoryLog;
 use super::state::{Directory, NodeEntry, NodeId, NodeState, Sizes};
 use super::steward::{Notice, Order};
@@ -108,6 +110,7 @@ pub struct Agent {
     coordinator: Coordinator,
     continuity: Continuity,
     inventory: Inventory,
+    roll_call: RollCall,
     outputs: VecDeque<Output>,
 }
 
@@ -133,6 +136,7 @@ impl Agent {
             coordinator: Coordinator::default(),
             continuity: Continuity::default(),
             inventory: Inventory::default(),
+            roll_call: RollCall::default(),
             outputs: VecDeque::new(),
         };
         agent.announce();

@@ -4,6 +4,7 @@
 //! reaches a state without steps (I62, H58). In order of priority, the measures are: replicas on retiring or full nodes,
 //! replicas that share a zone, the spread of replicas, misplaced leaders, the spread of leaders, and the highest load.
 
+mod first;
 mod forecast;
 mod leaders;
 mod replicas;
@@ -14,6 +15,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+pub(super) use self::first::balance_new;
 pub use self::forecast::forecast;
 pub(super) use self::replicas::{mirror_defect, mirror_hosts, place};
 use super::observed::{Condition, Observed};

@@ -122,7 +122,7 @@ impl Suite {
                 Box::new(time::Time::default()),
                 Box::new(isolation::Isolation::default()),
                 Box::new(moves::Moves::default()),
-                Box::new(placement::Placement),
+                Box::new(placement::Placement::default()),
                 Box::new(delivery::Delivery::default()),
                 Box::new(roster::Roster::default()),
                 Box::new(inbox::Inbox::default()),

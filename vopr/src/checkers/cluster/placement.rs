@@ -1,11 +1,12 @@
 //! The `cluster-placement` checker (I62): after healing the balancer comes to rest and stays there, with every shard on
-//! distinct live nodes and zones, and with replicas and leaders spread evenly.
+//! distinct live nodes and zones, and with replicas and leaders spread evenly. A new cluster starts with even replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use io_sim::cluster::record::{Phase, Record, Snapshot};
 use tigerchat_core::directory::{Directory, NodeId, NodeState, ShardEntry};
-use tigerchat_core::types::{ReplicaId, ShardId};
+use tigerchat_core::types::{Instant, ReplicaId, ShardId};
 
 use super::{Checker, Run, require};
 
@@ -13,9 +14,14 @@ use super::{Checker, Run, require};
 const REPLICAS: usize = 3;
 /// The directory's own group does not count toward a node's share.
 const DIRECTORY: ShardId = ShardId(0);
+/// A new cluster waits 10 s for a missing node. The margin is for the drift of clocks.
+const WAIT_FOR_NODES: Duration = Duration::from_secs(9);
 
-#[derive(Debug)]
-pub(super) struct Placement;
+#[derive(Debug, Default)]
+pub(super) struct Placement {
+    started: Option<Instant>,
+    is_founded: bool,
+}
 
 struct End<'a> {
     directory: &'a Directory,
@@ -32,6 +38,19 @@ fn hosts(shard: &ShardEntry) -> impl Iterator<Item = NodeId> {
 /// A node that starts without a directory may format this replica, and does not delete it unless it was placed.
 fn is_stray(node: NodeId, file: (ShardId, ReplicaId)) -> bool {
     usize::from(node.0) >= REPLICAS && file == (ShardId(1), ReplicaId(node.0))
+}
+
+/// Checks the first directory of a new cluster that cannot have given up waiting for a node.
+fn check_first(directory: &Directory) -> Result<(), String> {
+    let zones = || directory.nodes.values().map(|node| &node.zone).filter(|zone| !zone.is_empty());
+    let shares_zones = BTreeSet::from_iter(zones()).len() < zones().count();
+
+    let placed = || directory.shards.values().filter(|shard| shard.id != DIRECTORY).flat_map(hosts);
+    let counts = Vec::from_iter(directory.nodes.keys().map(|node| placed().filter(|it| it == node).count()));
+    let spread = counts.iter().max().unwrap_or(&0) - counts.iter().min().unwrap_or(&0);
+    require(shares_zones || spread <= 1, || {
+        format!("the nodes of a new cluster start with {counts:?} replicas")
+    })
 }
 
 impl End<'_> {
@@ -160,7 +179,13 @@ impl Checker for Placement {
     }
 
     fn check(&mut self, run: &Run, record: &Record) -> Result<(), String> {
+        let started = *self.started.get_or_insert(run.now);
         match record {
+            Record::Directory(directory) if !self.is_founded => {
+                self.is_founded = true;
+                let has_all_nodes = directory.spreads && run.now.since(started) < WAIT_FOR_NODES;
+                if has_all_nodes { check_first(directory) } else { Ok(()) }
+            }
             Record::Unsettled { placement, .. } if !placement.is_empty() => {
                 Err(format!("long after healing, the placement has not converged: {}", placement.join("; ")))
             }

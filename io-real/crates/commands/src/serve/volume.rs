@@ -149,6 +149,12 @@ fn publish_abandoned(config: &Config, report: &SharedReport) {
     publish(report, "lost", advice);
 }
 
+/// A node of a new cluster with shards only waits for the directory. All such nodes wait at once, so asking every other
+/// node for replica ids would cost handshakes in proportion to the square of their number.
+fn may_get_new_id(config: &Config) -> bool {
+    !config.values.is_given("cluster.shards") || config.node.replica.is_some_and(|id| config.expects_file(id))
+}
+
 /// Starts the thread that reports abandoned files, and stops the node once a restart is wanted.
 fn watch(
     mut config: Config,
@@ -173,7 +179,9 @@ fn watch(
                 && replica.is_some()
             {
                 restart::request("the data folder is back");
-            } else if let Some(credentials) = credentials.as_ref().filter(|_| waits()) {
+            } else if let Some(credentials) =
+                credentials.as_ref().filter(|_| waits() && may_get_new_id(&config))
+            {
                 learn_replica_ids(&mut config, credentials);
                 if config.node.replica != replica {
                     restart::request("this node has a new replica");
