@@ -20,6 +20,11 @@ pub(super) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
+/// The descriptors for another node. Each direction has a link, and a control connection with its poll.
+const RESERVED_PER_PEER: u64 = 6;
+/// [`RESERVED_FOR_NODE`] covers this many nodes.
+const PEERS_INCLUDED: usize = 16;
+
 /// On fewer than four cores, further threads would only take turns with the replica's.
 pub(super) fn edge_loops(cores: usize) -> usize {
     (cores / 2).clamp(1, 8)
@@ -34,6 +39,7 @@ impl Config {
         let reserved = RESERVED_FOR_NODE
             + RESERVED_PER_LOOP * if loops > 1 { loops as u64 } else { 0 }
             + self.outbound_connections() as u64
+            + RESERVED_PER_PEER * self.nodes.len().saturating_sub(PEERS_INCLUDED) as u64
             + self.hosting_descriptors();
         let base = EdgeOptions::new(
             self.edge_limits(),

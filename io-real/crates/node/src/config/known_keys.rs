@@ -46,7 +46,9 @@ impl KnownKeys {
     /// Adds the keys that `needed` of the reports agree on. Each report must be of another replica.
     pub fn add_confirmed(&mut self, reports: &[&Self], needed: usize) {
         for (key, owner) in reports.iter().flat_map(|report| &report.0) {
-            if reports.iter().filter(|report| report.0.get(key) == Some(owner)).count() >= needed {
+            // Counting all reports would cost the cube of the number of nodes.
+            let agreeing = reports.iter().filter(|report| report.0.get(key) == Some(owner));
+            if agreeing.take(needed).count() == needed {
                 self.add(key.clone(), &owner.name, owner.replica);
             }
         }

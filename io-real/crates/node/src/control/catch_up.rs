@@ -51,7 +51,7 @@ impl Control {
                 let before = supplied.get(&remote.name).cloned().unwrap_or_default();
                 (remote.name.clone(), self.catch_up_with(remote, before))
             });
-            // Edges that share a name also share its limit of connections.
+            // A connection that the other node does not keep counts toward a limit that edges of one name share.
             drop(asked);
             for (name, answer) in answers {
                 match answer {

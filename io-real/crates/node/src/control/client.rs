@@ -1,9 +1,10 @@
 //! Calls to the control service of other nodes, by operators and by nodes.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use data_encoding::BASE64;
+use litemap::LiteMap;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tigerchat_core::directory::DirectoryLog;
@@ -15,6 +16,7 @@ use tigerchat_runtime::net::error::LinkError;
 use tigerchat_runtime::net::tls::Credentials;
 use tigerchat_runtime::{channel, thread};
 
+use super::locked;
 use super::protocol::{Reply, Request, UploadStep};
 use crate::audit::statement::{Action, SignedStatement};
 use crate::config::Config;
@@ -34,6 +36,9 @@ const AFTER_NO_LOG: Duration = Duration::from_millis(500);
 /// The most bytes that are accepted as a directory's log, or as the nodes' reports.
 const FETCH_MAX: usize = 256 << 20;
 
+/// The connections that a node keeps between its requests: at most one to each other node, by that node's name.
+pub(super) type KeptChannels = Arc<Mutex<LiteMap<String, Channel>>>;
+
 /// The control service of one node. The connection is opened when needed, and kept.
 #[derive(Debug)]
 pub struct Remote {
@@ -41,6 +46,8 @@ pub struct Remote {
     pub address: Endpoint,
     credentials: Arc<Credentials>,
     channel: Option<Channel>,
+    /// Where [`Self::ask`] takes its connection from and leaves it. `None` once the node has declined to keep one.
+    pub(super) kept: Option<KeptChannels>,
 }
 
 impl Remote {
@@ -50,6 +57,7 @@ impl Remote {
             address: address.clone(),
             credentials: Arc::clone(credentials),
             channel: None,
+            kept: None,
         }
     }
 
@@ -61,15 +69,30 @@ impl Remote {
 
     /// Sends a request that is safe to repeat.
     pub fn ask<T: DeserializeOwned>(&mut self, request: &Request) -> Result<T, LinkError> {
+        serde_json::from_value(self.ask_value(request)?).map_err(|_| Rejection::Malformed.into())
+    }
+
+    fn ask_value(&mut self, request: &Request) -> Result<Value, LinkError> {
+        if let Some(kept) = &self.kept {
+            self.channel = locked(kept).remove(&self.name);
+        }
+
         let was_open = self.channel.is_some();
-        match self.call(request, ANSWER, drop) {
+        let result = match self.exchange(request, ANSWER, &mut drop) {
             // The node may have restarted, or closed an idle connection.
-            Err(LinkError::Closed) if was_open => self.call(request, ANSWER, drop),
+            Err(LinkError::Closed) if was_open => self.exchange(request, ANSWER, &mut drop),
             Err(LinkError::Io(error)) if was_open && error.kind() != std::io::ErrorKind::TimedOut => {
-                self.call(request, ANSWER, drop)
+                self.exchange(request, ANSWER, &mut drop)
             }
             result => result,
+        };
+
+        if let Some(kept) = &self.kept
+            && let Some(channel) = self.channel.take()
+        {
+            locked(kept).insert(self.name.clone(), channel);
         }
+        result
     }
 
     /// Sends a request whose answer is bytes in pieces.
@@ -128,15 +151,28 @@ impl Remote {
         serde_json::from_value(answer).map_err(|_| Rejection::Malformed.into())
     }
 
+    fn connect(&mut self) -> Result<Channel, LinkError> {
+        let mut channel =
+            Channel::connect(&self.name, &self.address, &self.credentials, Instant::now() + CONNECT)?;
+        if self.kept.is_some() {
+            // Edges that share a name also share its limit of connections, so an idle one needs the node's consent. An
+            // older release refuses the request, and serves the next.
+            let deadline = Instant::now() + ANSWER;
+            channel.send(&Request::KeepOpen, deadline)?;
+            if !matches!(channel.receive(deadline)?, Reply::Done(Value::Bool(true))) {
+                self.kept = None;
+            }
+        }
+        Ok(channel)
+    }
+
     fn exchange(
         &mut self,
         request: &Request,
         timeout: Duration,
         progress: &mut dyn FnMut(Value),
     ) -> Result<Value, LinkError> {
-        let connect =
-            || Channel::connect(&self.name, &self.address, &self.credentials, Instant::now() + CONNECT);
-        let mut channel = self.channel.take().map_or_else(connect, Ok)?;
+        let mut channel = self.channel.take().map_or_else(|| self.connect(), Ok)?;
         channel.send(request, Instant::now() + timeout)?;
         loop {
             match channel.receive(Instant::now() + timeout)? {

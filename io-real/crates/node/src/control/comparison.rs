@@ -14,7 +14,6 @@ use tigerchat_core::order;
 use tigerchat_runtime::channel::{Receiver, RecvTimeoutError, SyncSender};
 use tigerchat_runtime::crypto::entropy;
 
-use super::client::Remote;
 use super::protocol::{Refusal, Request};
 use super::{Control, locked};
 use crate::config::agreement::Compared;
@@ -91,7 +90,7 @@ impl Control {
 
     fn fetch_comparison_key(&self) -> Option<String> {
         let current = self.current();
-        let mut sources = Remote::all(&current.config, &current.credentials, |node| node.replica.is_some());
+        let mut sources = current.remotes(&|node| node.replica.is_some());
         order::sort_by(&mut sources, |one, other| one.name.cmp(&other.name));
         sources.iter_mut().find_map(|source| {
             if source.name == current.config.node.name {

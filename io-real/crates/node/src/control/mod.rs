@@ -59,6 +59,7 @@ use tigerchat_runtime::net::tls::Credentials;
 use tigerchat_runtime::object;
 use tigerchat_runtime::thread;
 
+use self::client::{KeptChannels, Remote};
 use self::comparison::Comparison;
 use self::configuration::InForce;
 use self::copies::Copies;
@@ -86,6 +87,23 @@ const JOB_TIMEOUT: Duration = Duration::from_secs(10);
 struct Current {
     config: Config,
     credentials: Arc<Credentials>,
+    /// They end with this configuration, so no connection outlives a change of a key or an address.
+    kept: KeptChannels,
+}
+
+impl Current {
+    fn new(config: Config, credentials: Arc<Credentials>) -> Arc<Self> {
+        Arc::new(Self { config, credentials, kept: KeptChannels::default() })
+    }
+
+    /// Like [`Remote::all`], over the kept connections.
+    fn remotes(&self, is_wanted: &dyn Fn(&Node) -> bool) -> Vec<Remote> {
+        let mut remotes = Remote::all(&self.config, &self.credentials, is_wanted);
+        for remote in &mut remotes {
+            remote.kept = Some(Arc::clone(&self.kept));
+        }
+        remotes
+    }
 }
 
 #[derive(Debug)]
@@ -97,8 +115,10 @@ pub struct Control {
     in_force: Mutex<InForce>,
     comparison: Mutex<Comparison>,
     permits: Mutex<Permits>,
-    /// The number of open connections of each key's owner.
+    /// The number of open connections of each key's owner, without the kept ones.
     connections: Mutex<LiteMap<String, usize>>,
+    /// The number of connections that each other node keeps open to this one.
+    kept_connections: Mutex<LiteMap<String, usize>>,
     /// The newest head of each other node that is in our log.
     witnessed: Mutex<LiteMap<String, Head>>,
     /// Held while the configuration changes, by a reload or by new replica ids.
@@ -153,11 +173,12 @@ impl Control {
             copies: Copies::new(&config),
             recoveries: config.recoveries.clone(),
             offered: Mutex::default(),
-            current: Mutex::new(Arc::new(Current { config, credentials })),
+            current: Mutex::new(Current::new(config, credentials)),
             in_force: Mutex::default(),
             comparison: Mutex::new(Comparison::new(settings_changed)),
             permits: Mutex::default(),
             connections: Mutex::default(),
+            kept_connections: Mutex::default(),
             witnessed: Mutex::default(),
             changing: Mutex::default(),
             draining: Mutex::default(),
@@ -198,7 +219,7 @@ impl Control {
                 owner.name == *operator && service::authorize(owner, action.commands()).is_ok()
             })
         });
-        *locked(&self.current) = Arc::new(Current { config, credentials });
+        *locked(&self.current) = Current::new(config, credentials);
     }
 
     /// Records the end of the process.

@@ -58,6 +58,8 @@ pub enum Request {
     Act(SignedStatement),
     /// Continues the action `BackupUpload` of this connection.
     Upload(UploadStep),
+    /// Gives whether the calling node may keep this connection open while it is idle.
+    KeepOpen,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

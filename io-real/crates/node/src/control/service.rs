@@ -3,11 +3,12 @@
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use data_encoding::BASE64;
+use litemap::LiteMap;
 use serde_json::{Value, json};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::link::Peer;
@@ -25,10 +26,13 @@ use crate::audit::files::{self, FileName};
 use crate::audit::line::{Head, WITNESS};
 use crate::config::nodes::Node;
 
-/// Open connections of one node or operator. Only listed keys get this far, so the total is bounded too.
+/// Open connections of one node or operator. A node may keep as many more. Only listed keys get this far, so the total is
+/// bounded too.
 const CONNECTIONS_MAX: usize = 16;
 /// A connection is closed if it sends no request, or takes no reply, for this long.
 const IDLE: Duration = Duration::from_secs(10);
+/// A kept connection may be idle for this long for each node, because a caller asks the nodes in turn.
+const KEPT_IDLE_PER_NODE: Duration = Duration::from_secs(10);
 /// Bytes of an audit file in one reply.
 const CHUNK: u64 = 256 * 1024;
 
@@ -38,9 +42,9 @@ impl Supervisor for Control {
     }
 
     fn accept(self: Arc<Self>, channel: Channel, key: PublicKey) {
-        let Some(slot) = self.owner(&key).and_then(|owner| Slot::take(&self, owner.name)) else { return };
+        let Some(mut slot) = self.owner(&key).and_then(|owner| Slot::take(&self, owner.name)) else { return };
         let _ = thread::spawn_named("control", move || {
-            let Err(error) = slot.control.serve(channel, &key);
+            let Err(error) = self.serve(channel, &key, &mut slot);
             tracing::debug!(node = slot.owner, "control connection ended: {error}");
         });
     }
@@ -58,22 +62,54 @@ impl Supervisor for Control {
 struct Slot {
     control: Arc<Control>,
     owner: String,
+    is_kept: bool,
 }
 
 impl Slot {
     fn take(control: &Arc<Control>, owner: String) -> Option<Self> {
-        let mut connections = locked(&control.connections);
-        let open =
-            Some(connections.entry(owner.clone()).or_default()).filter(|open| **open < CONNECTIONS_MAX)?;
-        *open += 1;
-        Some(Self { control: Arc::clone(control), owner })
+        count_in(&control.connections, &owner).then(|| Self {
+            control: Arc::clone(control),
+            owner,
+            is_kept: false,
+        })
+    }
+
+    /// Makes it one of the kept connections. Returns whether there was space.
+    fn keep(&mut self) -> bool {
+        if !self.is_kept && count_in(&self.control.kept_connections, &self.owner) {
+            self.count_out();
+            self.is_kept = true;
+        }
+        self.is_kept
+    }
+
+    fn count_out(&self) {
+        let counts = if self.is_kept { &self.control.kept_connections } else { &self.control.connections };
+        locked(counts).entry(self.owner.clone()).and_modify(|open| *open -= 1);
+    }
+
+    fn idle_max(&self) -> Duration {
+        if self.is_kept {
+            KEPT_IDLE_PER_NODE * self.control.current().config.nodes.len() as u32
+        } else {
+            IDLE
+        }
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        locked(&self.control.connections).entry(self.owner.clone()).and_modify(|open| *open -= 1);
+        self.count_out();
     }
+}
+
+/// Counts one more connection, unless the owner is at its limit.
+fn count_in(counts: &Mutex<LiteMap<String, usize>>, owner: &str) -> bool {
+    let mut counts = locked(counts);
+    let open = counts.entry(owner.into()).or_default();
+    let has_space = *open < CONNECTIONS_MAX;
+    *open += usize::from(has_space);
+    has_space
 }
 
 /// Checks that the role of `caller` lists one of the commands.
@@ -96,14 +132,24 @@ impl Control {
         self.current().config.nodes.iter().find(|node| node.keys.contains(key)).cloned()
     }
 
-    fn serve(&self, mut channel: Channel, key: &PublicKey) -> Result<std::convert::Infallible, LinkError> {
+    fn serve(
+        &self,
+        mut channel: Channel,
+        key: &PublicKey,
+        slot: &mut Slot,
+    ) -> Result<std::convert::Infallible, LinkError> {
+        locked(&self.report).host.control_connections += 1;
+
         let mut upload = None;
         loop {
-            let request = channel.receive::<Value>(Instant::now() + IDLE)?;
+            let request = channel.receive::<Value>(Instant::now() + slot.idle_max())?;
+            locked(&self.report).host.control_requests += 1;
+
             // A reload may have removed the key.
             let caller = self.owner(key).ok_or(LinkError::Revoked)?;
             let mut progress = |value| channel.send(&Reply::Progress(value), Instant::now() + IDLE).is_ok();
             let result = match serde_json::from_value(request) {
+                Ok(Request::KeepOpen) if caller.replica.is_some() || caller.edge => Ok(slot.keep().into()),
                 Ok(request) => self.answer_with(&mut upload, request, (&caller, key), &mut progress),
                 Err(error) => Err(Refusal::unknown_request(error)),
             };
@@ -150,6 +196,7 @@ impl Control {
             Request::OfferDirectory { offset, piece } => {
                 authorize(caller, &["recover"]).and_then(|()| self.take_offer(offset, &piece))
             }
+            Request::KeepOpen => Ok(false.into()),
             Request::Act(signed) => self.act(signed, caller, key, progress),
         }
     }

@@ -13,8 +13,11 @@ use super::protocol::Request;
 use crate::audit::line::Head;
 use crate::config::replica_ids::ReplicaIds;
 
-/// The least time between two rounds, so that a burst of lines costs the other nodes few handshakes.
+/// The least time between two rounds, so that a burst of lines costs the other nodes few flushes.
 const PAUSE: Duration = Duration::from_millis(200);
+/// The least time for each node that took a head. When all nodes log at once, as after a failure, the heads that each
+/// must verify and flush in a second then do not grow with the cluster.
+const PAUSE_PER_WITNESS: Duration = Duration::from_millis(50);
 /// When a node that did not take the head is tried again.
 const RETRY: Duration = Duration::from_secs(2);
 /// How long a stopping node waits for the others to take its last head.
@@ -24,7 +27,7 @@ impl Control {
     pub(super) fn witnesses(&self) -> Vec<Remote> {
         let current = self.current();
         let own = &current.config.node.name;
-        Remote::all(&current.config, &current.credentials, |node| node.replica.is_some() && node.name != *own)
+        current.remotes(&|node| node.replica.is_some() && node.name != *own)
     }
 
     pub(super) fn send_heads(&self, new_heads: &Receiver<()>) {
@@ -35,10 +38,11 @@ impl Control {
             behind.retain(|witness| held.get(&witness.name) != Some(&head));
             let request = Request::Witness(head.clone());
             let answers = each(&mut behind, |witness| witness.ask::<ReplicaIds>(&request).is_ok());
+            let taken = answers.iter().filter(|holds| **holds).count() as u32;
             for (witness, _) in behind.into_iter().zip(answers).filter(|(_, holds)| *holds) {
                 held.insert(witness.name, head.clone());
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(PAUSE.max(PAUSE_PER_WITNESS * taken));
         }
     }
 

@@ -18,6 +18,10 @@ pub struct Host {
     cluster: String,
     pub nodes: Vec<Node>,
     pub certificate: Arc<Served>,
+    /// The connections that the control service has accepted.
+    pub control_connections: u64,
+    /// The requests that the control service has received.
+    pub control_requests: u64,
 }
 
 impl Host {
@@ -26,7 +30,7 @@ impl Host {
             name: config.node.name.clone(),
             cluster: config.cluster.to_string(),
             nodes: config.nodes.clone(),
-            certificate: Arc::default(),
+            ..Self::default()
         }
     }
 
@@ -42,6 +46,8 @@ impl Host {
         out.add("info", "Always 1. The labels identify this process.", &labels, true);
         out.add("ready", "1 if /readyz succeeds.", &[], not_ready.is_none());
         out.add("cpu_seconds_total", "The CPU time of this process.", &[], process_cpu_time());
+        out.add("control_connections_total", "Accepted control connections.", &[], self.control_connections);
+        out.add("control_requests_total", "Requests on control connections.", &[], self.control_requests);
         for (kind, count) in Work::totals() {
             out.add("work_total", "The costly steps of replication.", &[("kind", &kind)], count);
         }
