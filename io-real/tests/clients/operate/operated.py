@@ -198,8 +198,8 @@ class Writer(Client):
             self.seqs.append(int(done["seq"]))
             self.key, self.due = None, self.due + self.interval
 
-    def advances(self):
-        count = len(self.seqs)
+    def advances(self, since=None):
+        count = len(self.seqs) if since is None else since
         wait_until("the writer is served", lambda: self.error or len(self.seqs) > count + 3)
 
 
@@ -227,17 +227,19 @@ class Reader(Client):
 class Load:
     """A writer and a reader in each room."""
 
-    def __init__(self, site, rooms):
+    def __init__(self, site, rooms, interval=0.03):
         self.site, self.pairs = site, []
         for at, room in enumerate(rooms):
             site.chat("a").join(room).socket.close()
-            self.pairs.append((Writer(site, f"writer{at}", at, 0.03, room), Reader(site, f"reader{at}", at + 1, room)))
+            writer = Writer(site, f"writer{at}", at, interval, room)
+            self.pairs.append((writer, Reader(site, f"reader{at}", at + 1, room)))
             for client in self.pairs[-1]:
                 client.start()
 
     def advances(self):
-        for writer, _ in self.pairs:
-            writer.advances()
+        counts = {writer: len(writer.seqs) for writer, _ in self.pairs}
+        for writer, count in counts.items():
+            writer.advances(count)
 
     def finish(self):
         """Checks that each acknowledged message was stored once and delivered once, in order."""
