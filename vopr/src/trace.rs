@@ -278,6 +278,7 @@ impl Record {
         let (place, kind) = match event {
             ClientEvent::BodyServed { replica, .. } => (self.lane_of(SHARD, *replica), "served"),
             ClientEvent::Admission { place, .. } => (*place, "admission"),
+            ClientEvent::Slices { place, .. } => (*place, "slices"),
             ClientEvent::Cluster(_, record) => match record.in_history().1 {
                 ClusterRecord::Shard(shard, what) => return self.observe(at, *shard, what),
                 ClusterRecord::Formatted { node, shard, replica } => {

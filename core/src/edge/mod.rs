@@ -57,6 +57,8 @@ pub use self::config::{
     InvalidRegions, Regions, SignedUrl, TokenEntry, UrlValidity,
 };
 pub use self::connections::{ConnectionInfo, ConnectionMap, Rate, RateLimits};
+#[doc(hidden)]
+pub use self::env::TracedSlice;
 pub use self::env::{EdgeStats, EdgeTimer};
 pub use self::fanout::{Bus, PRESENCE_COUNTS_ABOVE, SIGNALS_PER_SECOND};
 pub use self::router::Edge;

@@ -20,6 +20,7 @@ mod resend;
 mod shard_unavailable;
 pub(crate) mod shards;
 mod signals;
+mod slices;
 mod streams;
 mod timeouts;
 mod tokens;

@@ -1,5 +1,7 @@
 //! The optional features of edges that a run enables, and the observations that their checkers need.
 
+use std::time::Duration;
+
 use tigerchat_core::edge::{Edge, Rate, RateLimits};
 
 use crate::faults::Drawn;
@@ -19,6 +21,8 @@ const RATE_LIMITED: Ppm = 80_000;
 const FILTERED: Ppm = 500_000;
 /// The share of runs whose edges have a budget of commands, as servers do.
 const BUDGETED: Ppm = 600_000;
+/// The share of runs whose slices of fan-out are so small that ordinary rooms need several.
+const SLICED: Ppm = 500_000;
 
 /// The options of all edges of a run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,6 +37,10 @@ pub(crate) struct EdgeOptions {
     pub(crate) budget_max: Option<usize>,
     /// The most pages whose counts a connection remembers for its read markers.
     counted_pages_max: Option<usize>,
+    /// The most connections of a slice of fan-out.
+    slice_size: Option<usize>,
+    /// The time between two slices, in which subscribers and their rights can change.
+    slice_pause: Duration,
 }
 
 impl EdgeOptions {
@@ -49,12 +57,28 @@ impl EdgeOptions {
         let filters_feeds = Random::new(seed, "feed filter", 0).chance(FILTERED);
         let budget_max = random.chance(BUDGETED).then(|| *random.pick(&[4, 8, 16, 1_024]));
         let counted_pages_max = *random.pick(&[None, Some(1), Some(256)]);
-        Self { counts_above, user_rate, filters_feeds, budget_max, counted_pages_max }
+
+        let sizes: &[usize] = if has_crowd { &[8, 32] } else { &[1, 1, 2] };
+        let slice_size = random.chance(SLICED).then(|| *random.pick(sizes));
+        let slice_pause = Duration::from_micros(*random.pick(&[0, 200, 2_000]));
+        Self {
+            counts_above,
+            user_rate,
+            filters_feeds,
+            budget_max,
+            counted_pages_max,
+            slice_size,
+            slice_pause,
+        }
     }
 
     pub(crate) fn apply(self, edge: &mut Edge) {
         if let Some(budget_max) = self.budget_max {
             edge.trace_admission(budget_max);
+        }
+        if let Some(size) = self.slice_size {
+            edge.trace_slices(size);
+            edge.set_slice_pause(self.slice_pause);
         }
         if let Some(pages) = self.counted_pages_max {
             edge.set_counted_pages_max(pages);
@@ -84,6 +108,7 @@ impl World<'_> {
         self.observe_webhook_reads(place, acts);
         self.aim_at_deleter(place, acts);
         self.observe_admission(place);
+        self.observe_slices(place);
         let Some((per_second, burst)) = self.users.edge_options.user_rate else { return };
         let process = &mut self.processes[place];
         let (edge, at) = ((place, process.life), process.skew.read(self.now).mono);
@@ -110,6 +135,16 @@ impl World<'_> {
 
         for (shard, events) in edge.take_admission_traces() {
             self.observe_client(ClientEvent::Admission { edge: number, place, shard, events });
+        }
+    }
+
+    fn observe_slices(&mut self, place: Place) {
+        let Some(size) = self.users.edge_options.slice_size else { return };
+        let Some(edge) = self.processes[place].node.as_mut().and_then(|node| node.edge_mut()) else { return };
+
+        let slices = edge.take_slices();
+        if !slices.is_empty() {
+            self.observe_client(ClientEvent::Slices { place, size, slices });
         }
     }
 

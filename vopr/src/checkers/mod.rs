@@ -119,6 +119,7 @@ impl Suite {
                 Box::new(slow_consumer::SlowConsumer),
                 Box::new(rate_limit::RateLimit::default()),
                 Box::new(client::fairness::Fairness::default()),
+                Box::new(client::slices::Slices::default()),
                 Box::new(rooms::access::Access::default()),
                 Box::new(rooms::unread::Unread::default()),
                 Box::new(rooms::key_search::KeySearch::default()),

@@ -9,7 +9,7 @@ use core::num::NonZeroU64;
 
 use self::pages::CountedPages;
 pub(crate) use self::position::PositionCheck;
-use crate::types::ShardId;
+use crate::types::{Instant, ShardId};
 
 /// Messages per page while catching up.
 pub(crate) const CATCH_UP: u32 = 100;
@@ -49,6 +49,8 @@ pub(crate) struct Subscription {
     /// The next sequence to deliver.
     pub(crate) next: u64,
     pub(crate) state: SubscriptionState,
+    /// When it last became live.
+    pub(crate) live_since: Instant,
     /// A read of its next page is in flight.
     pub(crate) asked: bool,
     pub(crate) presence: PresenceCursor,

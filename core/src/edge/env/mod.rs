@@ -2,6 +2,7 @@
 
 mod clock;
 mod routing;
+mod slicing;
 
 use alloc::vec::Vec;
 use core::sync::atomic::AtomicU64;
@@ -12,6 +13,8 @@ use rand_chacha::rand_core::SeedableRng as _;
 
 pub(crate) use self::clock::TrueTime;
 use self::routing::Routing;
+use self::slicing::Slicing;
+pub use self::slicing::TracedSlice;
 use super::codec::Encoder;
 use super::config::{Attachments, EdgeConfig, EdgeTimeouts, GATHER, GlobalPolicy, Regions};
 use crate::errors::REGISTRY;
@@ -82,6 +85,7 @@ pub(crate) struct Env {
     pub(crate) counted_pages_max: usize,
     /// In a simulation that traces the admission of commands, the largest budget of a session.
     pub(crate) traced_budget: Option<usize>,
+    pub(crate) slicing: Slicing,
     lineage: Lineage,
     aligns_ticks: bool,
 }
@@ -116,6 +120,7 @@ impl Env {
             marker_cache_misses: 0,
             counted_pages_max: 4,
             traced_budget: None,
+            slicing: Slicing::default(),
             lineage: Lineage::default(),
             aligns_ticks: false,
         }
@@ -156,6 +161,11 @@ impl Env {
 
     pub(crate) fn next_tick(&self, period: Duration) -> Instant {
         if self.aligns_ticks { self.now.mono.next_multiple(period) } else { self.now.mono.after(period) }
+    }
+
+    /// When a timer continues with its next slice. That is never in the current turn.
+    pub(crate) fn next_slice(&self) -> Instant {
+        self.now.mono.after(self.slicing.pause.max(Duration::from_nanos(1)))
     }
 
     pub(crate) fn unix_ms(&self) -> u64 {

@@ -70,6 +70,9 @@ impl Fanout<'_> {
         let subscribers = self.rooms.get(at).into_iter().flat_map(|room| room.subscribers.iter().copied());
         let chosen: Vec<ConnectionId> =
             subscribers.filter(|id| self.connections[id].user().is_some_and(is_chosen)).collect();
+
+        // The queued entries precede the event.
+        self.deliver_queued(at, &chosen);
         for connection in chosen {
             let Some(subscription) = self.connections.subscription(connection, at) else { continue };
             if !subscription.is_open() {

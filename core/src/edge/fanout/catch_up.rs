@@ -160,6 +160,7 @@ impl Fanout<'_> {
         // now would miss messages 85 to 100, which were in the skipped ops.
         if next > seen && commit >= self.upstream.feed.jumped_to() {
             subscription.state = SubscriptionState::Live;
+            subscription.live_since = self.env.now.mono;
             self.connections.push(self.env, connection, &self.rooms.name(at), Push::Live { seq: next - 1 });
         } else {
             subscription.state = SubscriptionState::CatchingUp;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a subscriber receives the same bytes as if the messages were delivered one by one.
 //!
-//! A burst is encoded into one buffer, so its subscribers are visited once and each socket gets one slice.
+//! A burst is encoded into one buffer, so its subscribers are visited once and each socket gets one buffer.
 
 use alloc::vec::Vec;
 
@@ -13,6 +13,7 @@ use crate::edge::codec::Format;
 use crate::edge::connections::share;
 use crate::edge::cursors::SubscriptionState;
 use crate::pool::SharedBuffer;
+use crate::types::ConnectionId;
 use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE};
 use crate::wire::codec::Reader;
 use crate::wire::global::Entry;
@@ -25,8 +26,61 @@ const BYTES_MAX: usize = 20 * 1024;
 const ENVELOPE: usize = 400;
 const ORIGIN: usize = 150;
 
+/// An entry's buffer for each format that a subscriber has needed.
+type EntryBuffers = [Option<SharedBuffer>; Format::SHARED];
+
+/// The buffers of a burst or a single entry, which the slices of a pass share.
+#[derive(Debug, Default)]
+struct Encoded {
+    single: EntryBuffers,
+    /// `Some(None)` if the burst has found no buffer.
+    burst: [Option<Option<SharedBuffer>>; Format::SHARED],
+    /// For the subscribers that get the burst entry by entry.
+    parts: Vec<EntryBuffers>,
+}
+
+/// Entries of one room that wait for a pass. Their bursts may span ops.
+#[derive(Debug, Default)]
+pub(super) struct QueuedEntries {
+    /// In the encoding of the feed.
+    bytes: Vec<u8>,
+    /// The estimated bytes of their pushes.
+    size: usize,
+    /// The op of the last entry.
+    op: u64,
+    /// The limit by which `encoded` is divided into bursts. A reload does not change it.
+    burst_max: usize,
+    encoded: Vec<Encoded>,
+}
+
+impl QueuedEntries {
+    pub(super) fn size(&self) -> usize {
+        self.size
+    }
+
+    pub(super) fn push(&mut self, entry: &Entry<'_>, op: u64, burst_max: usize) {
+        entry.encode(&mut self.bytes).expect("a Vec is never full");
+        self.size += push_size(entry);
+        self.op = op;
+        self.burst_max = burst_max;
+        // The entry may extend a burst that was encoded for a removed subscriber.
+        self.encoded.clear();
+    }
+
+    /// An empty list that keeps the space for a few entries.
+    pub(super) fn recycled(mut self) -> Self {
+        if self.size > BYTES_MAX {
+            return Self::default();
+        }
+
+        self.bytes.clear();
+        self.encoded.clear();
+        Self { size: 0, ..self }
+    }
+}
+
 impl Fanout<'_> {
-    /// Delivers `first` and the rest of its burst, which it takes from `events`. Returns the burst, if there is one.
+    /// Delivers or queues `first` and the rest of its burst, which it takes from `events`. Returns the burst, if there is one.
     /// The caller applies the activity events that were taken with it.
     pub(crate) fn deliver_from<'a>(
         &mut self,
@@ -37,25 +91,72 @@ impl Fanout<'_> {
         let Some(at) = self.rooms.find_on(self.upstream.id, first.tenant, first.room) else {
             return Vec::new();
         };
-        // A burst counts as one message against a send queue, so it must be small beside that.
-        let most = BYTES_MAX.min(self.env.config.limits.send_queue as usize / 4);
-        let burst = take_burst(first, events, most);
+        let burst = take_burst(first, events, self.burst_max());
+        let entries = if burst.is_empty() { core::slice::from_ref(&first) } else { &burst[..] };
         self.rooms.get_mut(at).expect("found").see(burst.last().unwrap_or(&first));
-        if burst.is_empty() {
-            self.deliver(at, &first, op);
-        } else if !self.deliver_burst(at, &burst, op) {
-            burst.iter().for_each(|message| self.deliver(at, message, op));
+
+        if self.is_sliced(at) {
+            entries.iter().for_each(|entry| self.queue_entry(at, entry, op));
+        } else {
+            self.visit_all(at, |fanout, to| fanout.deliver_to(at, to, entries, op, &mut Encoded::default()));
         }
         burst
     }
 
+    /// A burst counts as one message against a send queue, so it must be small beside that.
+    pub(super) fn burst_max(&self) -> usize {
+        BYTES_MAX.min(self.env.config.limits.send_queue as usize / 4)
+    }
+
+    /// Delivers queued entries to some of a room's subscribers. One that has them already is skipped.
+    pub(super) fn deliver_entries(&mut self, at: usize, to: &[ConnectionId], queued: &mut QueuedEntries) {
+        let mut reader = Reader::new(&queued.bytes);
+        let mut index = 0;
+        while !reader.is_empty() {
+            let first = Entry::decode(&mut reader).expect("this edge encoded it");
+            let burst = take_burst(first, &mut reader, queued.burst_max);
+            let entries = if burst.is_empty() { core::slice::from_ref(&first) } else { &burst[..] };
+
+            if index == queued.encoded.len() {
+                queued.encoded.push(Encoded::default());
+            }
+            self.deliver_to(at, to, entries, queued.op, &mut queued.encoded[index]);
+            index += 1;
+        }
+    }
+
+    /// Delivers a burst or a single entry.
+    fn deliver_to(
+        &mut self,
+        at: usize,
+        to: &[ConnectionId],
+        entries: &[Entry<'_>],
+        op: u64,
+        encoded: &mut Encoded,
+    ) {
+        if let [entry] = entries {
+            self.deliver(at, to, entry, op, &mut encoded.single);
+        } else if !self.deliver_burst(at, to, entries, op, &mut encoded.burst) {
+            encoded.parts.resize_with(entries.len(), EntryBuffers::default);
+            for (entry, buffers) in entries.iter().zip(&mut encoded.parts) {
+                self.deliver(at, to, entry, op, buffers);
+            }
+        }
+    }
+
     /// Delivers a burst to the subscribers that take all of it. Returns whether no other is live.
-    fn deliver_burst(&mut self, at: usize, burst: &[Entry<'_>], op: u64) -> bool {
-        let mut encoded: [Option<Option<SharedBuffer>>; Format::SHARED] = Default::default();
+    fn deliver_burst(
+        &mut self,
+        at: usize,
+        to: &[ConnectionId],
+        burst: &[Entry<'_>],
+        op: u64,
+        encoded: &mut [Option<Option<SharedBuffer>>; Format::SHARED],
+    ) -> bool {
         let (budget, shard, mut is_done) =
             (self.env.config.limits.send_queue as usize, self.upstream.id, true);
         let mut frames = core::mem::take(&mut self.rooms.scratch);
-        for connection in &self.rooms.get(at).expect("found").subscribers {
+        for connection in to {
             let Some(mut client) = self.connections.get_mut(connection) else { continue };
             let (format, has_space) = (client.format(), client.queued() < budget);
             let live = client.subscription(at).filter(|it| it.state == SubscriptionState::Live);
@@ -86,12 +187,17 @@ impl Fanout<'_> {
     }
 
     /// Delivers a live message to every subscriber whose cursor is at it. It is encoded once per encoding.
-    fn deliver(&mut self, at: usize, message: &Entry<'_>, op: u64) {
-        let room = self.rooms.get(at).expect("it has subscribers");
+    fn deliver(
+        &mut self,
+        at: usize,
+        to: &[ConnectionId],
+        message: &Entry<'_>,
+        op: u64,
+        encoded: &mut EntryBuffers,
+    ) {
         let shard = self.upstream.id;
-        let mut encoded: [Option<SharedBuffer>; Format::SHARED] = Default::default();
         let budget = self.env.config.limits.send_queue as usize;
-        for connection in &room.subscribers {
+        for connection in to {
             let Some(mut client) = self.connections.get_mut(connection) else { continue };
             let (format, queued) = (client.format(), client.queued());
             let Some(subscription) = client.subscription(at) else { continue };
@@ -135,25 +241,27 @@ pub(super) fn concerns(thread: u64, entry: &Entry<'_>) -> bool {
     }
 }
 
+/// The estimated bytes of an entry's push.
+fn push_size(entry: &Entry<'_>) -> usize {
+    ENVELOPE + entry.origin.map_or(0, |_| ORIGIN) + entry.room.len() + entry.author.len() + entry.body.len()
+}
+
 /// `first` and the messages that follow it in its room, of about `most` bytes together. Empty if none follows, so that a
 /// single message needs no allocation.
 fn take_burst<'a>(first: Entry<'a>, events: &mut Reader<'a>, most: usize) -> Vec<Entry<'a>> {
-    let size = |it: &Entry<'_>| {
-        ENVELOPE + it.origin.map_or(0, |_| ORIGIN) + it.room.len() + it.author.len() + it.body.len()
-    };
-    let (mut burst, mut bytes, mut rest) = (Vec::new(), size(&first), events.clone());
+    let (mut burst, mut bytes, mut rest) = (Vec::new(), push_size(&first), events.clone());
     while skip_activity(&mut rest, first.room)
         && !ShardEvent::is_next(&rest)
         && let Ok(next) = Entry::decode(&mut rest)
         && (next.tenant, next.room, next.epoch) == (first.tenant, first.room, first.epoch)
         && next.seq == burst.last().unwrap_or(&first).seq + 1
-        && bytes + size(&next) <= most
+        && bytes + push_size(&next) <= most
     {
         if burst.is_empty() {
             burst.push(first);
         }
         burst.push(next);
-        (bytes, *events) = (bytes + size(&next), rest.clone());
+        (bytes, *events) = (bytes + push_size(&next), rest.clone());
     }
     burst
 }

@@ -6,14 +6,16 @@
 //! A user's memberships are read when their first connection logs in, and again after the feed has skipped ops.
 //! In between, the feed keeps them current. A message costs the same however many members are connected.
 
+mod round;
+
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use litemap::LiteMap;
 
+use self::round::Round;
 use crate::edge::api::{Push, Right};
 use crate::edge::auth::User;
 use crate::edge::config::GATHER;
@@ -26,9 +28,6 @@ use crate::wire::filter::FilterKey;
 use crate::wire::people::{Badge, News, PersonEvent, PersonId, Personal, person_id};
 use crate::wire::rooms::{Asker, Membership, Role, RoomQuery, ShardEvent, fingerprint};
 
-/// The least time between two rounds of pushes, and the pause that each push adds.
-const PAUSE: Duration = Duration::from_millis(100);
-const PAUSE_PER_PUSH: Duration = Duration::from_micros(50);
 /// Maximum pushes to one connection in a round.
 const PUSHES_MAX: usize = 128;
 
@@ -42,6 +41,7 @@ pub(crate) struct Inboxes {
     /// The rooms about which each connection is owed a push. The empty name stands for the user's blocks.
     owed: BTreeMap<ConnectionId, BTreeSet<Name>>,
     has_changed_rooms: bool,
+    round: Option<Round>,
     paused_until: Instant,
     /// The last op that had an event about members. A page must include it, because that event may have been
     /// ignored for a room that was not known yet.
@@ -231,7 +231,7 @@ impl Inboxes {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        (self.has_changed_rooms || !self.owed.is_empty()).then_some(self.paused_until)
+        (self.has_changed_rooms || self.round.is_some() || !self.owed.is_empty()).then_some(self.paused_until)
     }
 
     pub(crate) fn listed(&mut self, user: &User) {
@@ -505,28 +505,6 @@ impl Inboxes {
             }
         }
         tenant.owe_ended_listings(user, owed);
-    }
-
-    /// Sends a round of pushes, if one is due. A client that is behind stays owed.
-    pub(crate) fn push(&mut self, env: &mut Env, connections: &mut Connections) {
-        let now = env.now.mono;
-        if self.deadline().is_none_or(|at| at > now) {
-            return;
-        }
-        self.has_changed_rooms = false;
-        for (_, tenant) in &mut self.tenants {
-            for room in core::mem::take(&mut tenant.changed) {
-                let users = tenant.rooms.get(&room).into_iter().flat_map(|watched| &watched.users);
-                let members = users.filter(|user| tenant.listed_unread(user, &room).is_some());
-                members.for_each(|user| tenant.owe(user, &room, &mut self.owed));
-            }
-        }
-        let (mut owed, mut pushes) = (core::mem::take(&mut self.owed), 0);
-        owed.retain(|connection, rooms| {
-            pushes += self.push_to(env, connections, *connection, rooms);
-            !rooms.is_empty()
-        });
-        (self.owed, self.paused_until) = (owed, now.after(PAUSE.max(PAUSE_PER_PUSH * pushes)));
     }
 
     fn push_to(

@@ -4,6 +4,7 @@
 //! cursor in a log with one item for each member, so changes coalesce, and a slow client costs nothing.
 
 use alloc::boxed::Box;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::num::NonZeroU64;
 use core::time::Duration;
@@ -27,8 +28,12 @@ const PUSH_BYTES: usize = 512;
 
 #[derive(Debug, Default)]
 pub(super) struct Markers {
-    /// The rooms in which a subscriber may be behind.
+    /// The rooms in which a subscriber may be behind, and which wait for the next round.
     changed: Vec<usize>,
+    /// The rooms of the current round, in the order of their next slices.
+    current: VecDeque<usize>,
+    /// The pushes that the current round may still send. Zero between rounds.
+    left: usize,
     paused_until: Instant,
 }
 
@@ -39,8 +44,8 @@ pub(super) struct MarkerLog {
     next_version: NonZeroU64,
     /// The version and the op of the last item that was dropped.
     dropped: (u64, u64),
-    /// The subscriber that was served last.
-    turn: usize,
+    /// The slots below this one are still to be visited. Visits descend, because a subscriber only moves to a lower slot.
+    unvisited: usize,
     is_changed: bool,
 }
 
@@ -60,7 +65,7 @@ impl Rooms {
             items: Vec::new(),
             next_version: NonZeroU64::MIN,
             dropped: (0, 0),
-            turn: 0,
+            unvisited: 0,
             is_changed: false,
         };
         self.get_mut(room)
@@ -71,7 +76,8 @@ impl Rooms {
     }
 
     pub(crate) fn markers_due(&self) -> Option<Instant> {
-        (!self.markers.changed.is_empty()).then_some(self.markers.paused_until)
+        let Markers { changed, current, paused_until, .. } = &self.markers;
+        (!changed.is_empty() || !current.is_empty()).then_some(*paused_until)
     }
 
     pub(crate) fn note_marker(&mut self, shard: ShardId, event: &ShardEvent<'_>, op: u64) {
@@ -95,34 +101,51 @@ impl Rooms {
         }
         log.items.push(Item { version: log.next_version, user: user.into(), seq: state.read, op });
         log.next_version = log.next_version.saturating_add(1);
-        if !core::mem::replace(&mut log.is_changed, true) {
+        if !core::mem::replace(&mut log.is_changed, true) && log.unvisited == 0 {
             self.markers.changed.push(at);
         }
     }
 
-    /// Sends a round of pushes, if one is due. Rooms take turns, and so do the subscribers of each.
+    /// Sends a slice of a round of pushes, if one is due. Rooms take turns.
     #[cold]
     pub(crate) fn push_markers(&mut self, env: &mut Env, connections: &mut Connections) {
         if self.markers_due().is_none_or(|due| due > env.now.mono) {
             return;
         }
-        let (count, mut served, mut left) = (self.markers.changed.len(), 0, ROUND_MAX);
-        while served < count && left > 0 {
-            let at = self.markers.changed[served];
-            served += 1;
+        if self.markers.left == 0 {
+            self.markers.left = ROUND_MAX;
+            self.markers.current.extend(self.markers.changed.drain(..));
+        }
+
+        let mut left = self.markers.left;
+        let mut visits = env.slicing.size;
+        while left.min(visits) > 0
+            && let Some(at) = self.markers.current.pop_front()
+        {
             let Some(Room { name, subscribers, markers: Some(log), .. }) = self.get_mut(at) else { continue };
-            log.is_changed = false;
-            for _ in 0..subscribers.len() {
-                log.turn = (log.turn + usize::from(left > 0)) % subscribers.len();
-                log.is_changed |=
-                    left == 0 || log.push_to(env, connections, subscribers[log.turn], (at, name), &mut left);
+            if log.unvisited == 0 {
+                log.is_changed = false;
+                log.unvisited = subscribers.len();
             }
-            if log.is_changed {
+
+            log.unvisited = log.unvisited.min(subscribers.len());
+            while left.min(visits).min(log.unvisited) > 0 {
+                visits -= 1;
+                log.unvisited -= 1;
+                log.is_changed |=
+                    log.push_to(env, connections, subscribers[log.unvisited], (at, name), &mut left);
+            }
+
+            if log.unvisited > 0 {
+                self.markers.current.push_back(at);
+            } else if log.is_changed {
                 self.markers.changed.push(at);
             }
         }
-        self.markers.changed.drain(..served);
-        self.markers.paused_until = env.now.mono.after(PAUSE);
+
+        self.markers.left = if self.markers.current.is_empty() { 0 } else { left };
+        self.markers.paused_until =
+            if self.markers.left > 0 { env.next_slice() } else { env.now.mono.after(PAUSE) };
     }
 }
 

@@ -9,6 +9,7 @@ mod catch_up;
 mod delivery;
 mod inbox;
 mod markers;
+mod passes;
 mod presence;
 mod rooms;
 mod signals;

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use litemap::LiteMap;
 
 use super::markers::{MarkerLog, Markers};
+use super::passes::{Passes, RoomQueue};
 use super::presence::{Presence, RoomPresence};
 use crate::edge::connections::Connection;
 use crate::edge::cursors::Subscription;
@@ -27,6 +28,8 @@ pub(crate) struct Room {
     pub(super) presence: RoomPresence,
     /// It exists once a subscriber has asked for them.
     pub(super) markers: Option<Box<MarkerLog>>,
+    /// It exists once the room has had more subscribers than one slice.
+    pub(super) queue: Option<Box<RoomQueue>>,
 }
 
 impl Room {
@@ -44,6 +47,7 @@ pub(crate) struct Rooms {
     free: Vec<usize>,
     pub(super) presence: Presence,
     pub(super) markers: Markers,
+    pub(super) passes: Passes,
     /// A reusable buffer for the frames of a burst.
     pub(super) scratch: Vec<u8>,
     subscriptions: u64,
@@ -114,6 +118,7 @@ impl Rooms {
             subscribers: Vec::new(),
             presence,
             markers: None,
+            queue: None,
         };
         let at = self.free.pop().unwrap_or(self.list.len());
         if at == self.list.len() {
@@ -154,6 +159,9 @@ impl Rooms {
             let room = self.list[at].take().expect("looked at");
             if let Some(names) = self.index.get_mut(&room.tenant) {
                 names.remove(&room.name);
+            }
+            if room.queue.is_some() {
+                self.passes.forget(at);
             }
             self.free.push(at);
         }

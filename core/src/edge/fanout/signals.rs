@@ -1,6 +1,6 @@
 //! Signals: small events such as typing, which reach a room's live subscribers and never enter the log.
 //!
-//! Invariant: a signal is delivered at most once, and is dropped wherever it would have to queue. An edge delivers
+//! Invariant: a signal is delivered at most once, and is dropped wherever a short queue is full. An edge delivers
 //! it only after its feed has reached the last op that the sender's edge knew of, so a user who was removed before that op
 //! does not receive it (H56).
 
@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 use super::Fanout;
 use crate::edge::api::{Push, Refusal, check_portable};
 use crate::edge::auth::User;
-use crate::edge::codec::documents;
+use crate::edge::codec::{Format, documents};
 use crate::edge::config::GATHER;
 use crate::edge::connections::{Buckets, Rate, share};
 use crate::edge::cursors::SubscriptionState;
@@ -25,7 +25,8 @@ use crate::edge::env::Env;
 use crate::edge::upstream::Upstream;
 use crate::errors::ErrorCode;
 use crate::io::Transport;
-use crate::types::{Instant, Now, ShardId, TenantId};
+use crate::pool::SharedBuffer;
+use crate::types::{ConnectionId, Instant, Now, ShardId, TenantId};
 use crate::wire::codec::Reader;
 use crate::wire::global::Entry;
 use crate::wire::rooms::{Membership, Role};
@@ -43,7 +44,7 @@ const OUTGOING_MAX: usize = 8;
 const ARRIVED_MAX: usize = 256;
 /// How long a batch may wait for the feed.
 const FEED_WAIT: Duration = Duration::from_secs(1);
-/// Maximum bytes of pushes to one room in one turn.
+/// Maximum bytes of pushes to one room in one turn or pass.
 const ROOM_TURN_MAX: usize = 4 * GATHER;
 /// Buffers that a socket has not touched, from which its client gets no signals.
 const UNREAD_MAX: u8 = 4;
@@ -93,6 +94,27 @@ struct Arrived {
     op: u64,
     at: Instant,
     signals: Vec<u8>,
+}
+
+/// Signals that the subscribers of one room get in one buffer.
+#[derive(Debug, Default)]
+pub(super) struct QueuedSignals {
+    bytes: Vec<u8>,
+    /// When the first was added.
+    since: Option<Instant>,
+    /// `None` if the pool had no buffer.
+    encoded: LiteMap<Format, Option<SharedBuffer>>,
+}
+
+impl QueuedSignals {
+    fn extend(&mut self, signals: &[Signal<'_>], now: Instant) {
+        self.since.get_or_insert(now);
+        for signal in signals {
+            if self.bytes.len() < ROOM_TURN_MAX {
+                signal.encode(&mut self.bytes).expect("a Vec is never full");
+            }
+        }
+    }
 }
 
 impl Default for Signals {
@@ -253,16 +275,24 @@ impl Fanout<'_> {
             }
         }
         for (at, signals) in by_room {
-            self.push_signals(at, &signals);
+            let now = self.env.now.mono;
+            if self.is_sliced(at) {
+                self.open_batch(at).signals.extend(&signals, now);
+            } else {
+                let mut queued = QueuedSignals::default();
+                queued.extend(&signals, now);
+                self.visit_all(at, |fanout, to| fanout.push_signals(at, to, &mut queued));
+            }
         }
     }
 
-    fn push_signals(&mut self, at: usize, signals: &[Signal<'_>]) {
-        let Some(room) = self.rooms.get(at) else { return };
-        let mut encoded: LiteMap<_, _> = LiteMap::new();
-        for connection in &room.subscribers {
+    pub(super) fn push_signals(&mut self, at: usize, to: &[ConnectionId], signals: &mut QueuedSignals) {
+        let QueuedSignals { bytes: signals, since: Some(since), encoded } = signals else { return };
+        for connection in to {
             let Some(mut client) = self.connections.get_mut(connection) else { continue };
-            let is_live = client.subscription(at).is_some_and(|one| one.state == SubscriptionState::Live);
+            // A later subscriber may be in a new room of the same name.
+            let subscription = client.subscription(at).filter(|one| one.live_since <= *since);
+            let is_live = subscription.is_some_and(|one| one.state == SubscriptionState::Live);
             let keeps_up = client.takes_batch(self.env, UNREAD_MAX);
             if !is_live || !keeps_up || client.transport() != Transport::WebSocket {
                 continue;
@@ -270,7 +300,8 @@ impl Fanout<'_> {
             let format = client.format();
             let encode = || {
                 let mut frames = Vec::new();
-                for &Signal { room, user, body, .. } in signals {
+                let mut reader = Reader::new(signals);
+                while let Ok(Signal { room, user, body, .. }) = Signal::decode(&mut reader) {
                     let push = self.env.encoder.push(format, room, Push::Signal { user, body });
                     if frames.len() + push.len() > ROOM_TURN_MAX {
                         break;

@@ -58,6 +58,7 @@ impl Fanout<'_> {
             slot: self.rooms.enter(room, to.connection, others),
             next,
             state: SubscriptionState::Opening { id: to.id, epoch, limit },
+            live_since: self.env.now.mono,
             asked: false,
             presence: PresenceCursor { wants_counts: new.wants_counts, ..PresenceCursor::default() },
             markers: new.wants_markers.then(|| self.rooms.follow_markers(room)),

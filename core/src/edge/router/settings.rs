@@ -14,6 +14,7 @@ use crate::edge::auth::{TokenVerifier, User};
 use crate::edge::codec::Encoding;
 use crate::edge::config::{EdgeLimits, GlobalPolicy, Regions, TokenEntry};
 use crate::edge::connections::{Rate, RateLimits};
+use crate::edge::env::TracedSlice;
 use crate::edge::fanout::Bus;
 use crate::edge::upstream::AdmissionEvent;
 use crate::edge::webhooks::{Delivery, DeliveryOutcome, Refused, Webhook};
@@ -140,6 +141,25 @@ impl Edge {
     #[doc(hidden)]
     pub fn set_counted_pages_max(&mut self, pages: usize) {
         self.env.counted_pages_max = pages.max(1);
+    }
+
+    /// Sets the time between two slices of fan-out. The IO layer raises it above zero while its sockets have a backlog.
+    #[doc(hidden)]
+    pub fn set_slice_pause(&mut self, pause: core::time::Duration) {
+        self.env.slicing.pause = pause;
+    }
+
+    /// For the simulator: sets the most connections of a slice of fan-out, and records the slices.
+    #[doc(hidden)]
+    pub fn trace_slices(&mut self, size: usize) {
+        self.env.slicing.size = size.max(1);
+        self.env.slicing.trace = Some(Vec::new());
+    }
+
+    /// The slices that were recorded since the last call.
+    #[doc(hidden)]
+    pub fn take_slices(&mut self) -> Vec<TracedSlice> {
+        self.env.slicing.trace.as_mut().map(core::mem::take).unwrap_or_default()
     }
 
     /// For the simulator: caps each shard's budget of commands, and records their admission. Call it on a new edge.

@@ -14,6 +14,8 @@ use crate::types::{ConnectionId, Instant, ShardId};
 
 /// Interval of the search for stuck clients and overdue commands.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// The most slices of one turn, if they give few subscribers output.
+const SLICES_MAX: usize = 16;
 
 impl Edge {
     pub(super) fn end_turn(&mut self) {
@@ -37,6 +39,7 @@ impl Edge {
             self.sweeper().resume();
         }
         self.each_shard(Self::end_shard_turn);
+        self.run_slices();
         let (touched, mut batches) = (self.connections.touched().len(), Batches::default());
         for at in 0..touched {
             let Some((connection, cursors)) = self.connections.attend(at) else { continue };
@@ -52,6 +55,18 @@ impl Edge {
             && let Some(connection) = self.connections.most_stalled(&self.env)
         {
             self.close(connection, CloseCode::SLOW_CONSUMER);
+        }
+    }
+
+    /// Continues the passes of large rooms, until a slice's worth of sockets has output.
+    fn run_slices(&mut self) {
+        let mut served = 0;
+        for _ in 0..SLICES_MAX {
+            let Some((shard, room)) = self.rooms.next_slice(self.env.now.mono) else { return };
+            served += self.fanout(shard).run_slice(room);
+            if served >= self.env.slicing.size {
+                return;
+            }
         }
     }
 
@@ -104,7 +119,8 @@ impl Edge {
     #[must_use]
     pub fn deadline(&self) -> Option<(Instant, EdgeTimer)> {
         Some(self.next_timer(if self.env.effects.is_empty() {
-            self.own_deadline()
+            // A slice needs no timer, only the end of a turn.
+            self.rooms.slice_due().into_iter().fold(self.own_deadline(), Instant::min)
         } else {
             self.env.now.mono
         }))

@@ -223,6 +223,11 @@ impl Gateway {
         self.sockets.write(turn);
     }
 
+    /// After [`Self::write`], whether output waits for a loop, and not for its client.
+    pub fn has_backlog(&self) -> bool {
+        self.sockets.has_output() || self.workers.iter().any(Worker::has_backlog)
+    }
+
     /// When the next turn is due without a readiness event.
     pub fn deadline(&self) -> Option<Instant> {
         if self.sockets.has_input() || !self.arrivals.is_empty() {

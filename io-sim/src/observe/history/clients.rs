@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use serde_json::Value;
-use tigerchat_core::edge::AdmissionEvent;
+use tigerchat_core::edge::{AdmissionEvent, TracedSlice};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::CloseCode;
 use tigerchat_core::types::{ConnectionId, Instant, ReplicaId, ShardId, TenantId};
@@ -211,6 +211,13 @@ pub enum ClientEvent {
         shard: ShardId,
         events: Vec<AdmissionEvent>,
     },
+    /// The slices of fan-out in one turn of an edge, which may have `size` connections each.
+    #[doc(hidden)]
+    Slices {
+        place: Place,
+        size: usize,
+        slices: Vec<TracedSlice>,
+    },
 }
 
 /// A frame of one of the reference model's clients, or a result of the model.
@@ -257,6 +264,7 @@ impl fmt::Display for ClientEvent {
             Self::Remains(remains) => remains.fmt(f),
             Self::WrongWipe(wrong) => wrong.fmt(f),
             Self::Admission { edge, shard, events, .. } => write!(f, "edge {edge}: {shard:?}: {events:?}"),
+            Self::Slices { place, slices, .. } => write!(f, "fan-out at place {place}: {slices:?}"),
             Self::Tally(tally) => write!(f, "tally: {tally:?}"),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),

@@ -11,6 +11,7 @@ pub mod pages;
 pub mod presence;
 pub mod presence_view;
 pub mod rate_limit;
+pub(super) mod slices;
 pub mod slow_consumer;
 pub mod tenants;
 pub mod webhooks;

@@ -58,22 +58,28 @@ struct Batch {
     op: u64,
 }
 
-/// The batches of one pass over subscribers, during which no roster changes. `None` means that the pool had no
+/// The batches for one slice of subscribers, during which no roster changes. `None` means that the pool had no
 /// buffer.
 #[derive(Debug, Default)]
 pub(crate) struct Batches(BTreeMap<(usize, Update, Format), Option<Batch>>);
 
 impl Fanout<'_> {
-    /// Sends this turn's changes to a room's subscribers.
+    /// Sends this turn's changes to a room's subscribers, or leaves them to its next pass.
     pub(crate) fn push_changes(&mut self, at: usize) {
-        let (mut batches, mut slot) = (Batches::default(), 0);
-        while let Some(&connection) = self.rooms.get(at).and_then(|room| room.subscribers.get(slot)) {
-            self.push_presence(connection, at, &mut batches);
-            slot += 1;
+        if self.is_sliced(at) {
+            self.open_batch(at).has_presence = true;
+        } else {
+            self.visit_all(at, |fanout, to| fanout.push_presence_to(at, to));
         }
+
         if let Some(room) = self.rooms.get_mut(at) {
             room.presence.roster.prune(self.env.now.mono);
         }
+    }
+
+    pub(crate) fn push_presence_to(&mut self, at: usize, to: &[ConnectionId]) {
+        let mut batches = Batches::default();
+        to.iter().for_each(|connection| self.push_presence(*connection, at, &mut batches));
     }
 
     /// Advances one subscriber's cursor as far as it can.

@@ -26,6 +26,11 @@ use super::turn::{ClientEvent, Turn};
 pub(crate) const READ: usize = 64 * 1024;
 /// Bytes of input per turn, after which the other connections are read in the next one.
 pub(crate) const INPUT_MAX: usize = 1 << 20;
+/// Sockets that are written in one turn, after which the others wait for the next one.
+pub(crate) const WRITES_MAX: usize = 256;
+/// If one socket has been given this many bytes since its last write, no write waits. The edge would otherwise outrun the
+/// sockets, and take their clients for slow.
+const DEFERRED_BYTES_MAX: usize = 16 * 1024;
 /// How long a closing client may pause in reading its last output.
 const FLUSH: Duration = Duration::from_secs(10);
 /// How long a client has to close its half after we have closed ours.
@@ -60,6 +65,8 @@ pub(crate) struct Sockets {
     /// Connections that may have input, in the order in which they are read.
     to_read: Vec<ConnectionId>,
     to_write: Vec<ConnectionId>,
+    /// A connection in `to_write` has reached [`DEFERRED_BYTES_MAX`].
+    must_write_all: bool,
     /// When closing connections are dropped.
     timeouts: BTreeSet<(Instant, ConnectionId)>,
     buffer: Box<[u8]>,
@@ -70,6 +77,8 @@ struct Entry {
     connection: Connection,
     is_to_read: bool,
     is_to_write: bool,
+    /// The bytes that it has been given since its last write.
+    deferred: usize,
     polls_writable: bool,
     timeout: Option<Instant>,
 }
@@ -81,15 +90,29 @@ fn token(id: ConnectionId) -> Token {
 impl Sockets {
     pub(crate) fn new(registry: Registry) -> Self {
         let (entries, to_read, to_write, timeouts) = Default::default();
-        Self { registry, entries, to_read, to_write, timeouts, buffer: vec![0; READ].into() }
+        Self {
+            registry,
+            entries,
+            to_read,
+            to_write,
+            must_write_all: false,
+            timeouts,
+            buffer: vec![0; READ].into(),
+        }
     }
 
     /// Takes a connection from the HTTP thread.
     pub(crate) fn adopt(&mut self, id: ConnectionId, handoff: Handoff, turn: &mut Turn) {
         let mut connection = Connection::new(id, handoff, turn);
         let registered = self.registry.register(connection.socket(), token(id), Interest::READABLE);
-        let entry =
-            Entry { connection, is_to_read: false, is_to_write: false, polls_writable: false, timeout: None };
+        let entry = Entry {
+            connection,
+            is_to_read: false,
+            is_to_write: false,
+            deferred: 0,
+            polls_writable: false,
+            timeout: None,
+        };
         self.entries.insert(id, entry);
         match registered {
             // The TLS session may hold input and output that the socket will not report.
@@ -100,7 +123,10 @@ impl Sockets {
 
     pub(crate) fn send(&mut self, id: ConnectionId, bytes: SharedBuffer) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
+        entry.deferred += bytes.len();
+        self.must_write_all |= !entry.polls_writable && entry.deferred >= DEFERRED_BYTES_MAX;
         entry.connection.send(bytes);
+
         // A full socket reports when it takes more.
         if !entry.polls_writable && !std::mem::replace(&mut entry.is_to_write, true) {
             self.to_write.push(id);
@@ -143,6 +169,11 @@ impl Sockets {
         !self.to_read.is_empty()
     }
 
+    /// After [`Self::write`], whether it has left connections for the next turn.
+    pub(crate) fn has_output(&self) -> bool {
+        !self.to_write.is_empty()
+    }
+
     /// Reads connections in turn, until all have had their share or the turn is full.
     pub(crate) fn read(&mut self, turn: &mut Turn) {
         let (mut done, waiting) = (0, self.to_read.len());
@@ -159,11 +190,18 @@ impl Sockets {
         self.to_read.drain(..done);
     }
 
-    /// Writes pending output, with one system call per client, and drops the connections whose time is over.
+    /// Writes a turn's share of the output, with one system call per client, and drops the connections whose time is over.
     pub(crate) fn write(&mut self, turn: &mut Turn) {
-        let mut to_write = std::mem::take(&mut self.to_write);
-        to_write.drain(..).for_each(|id| self.write_one(id, turn));
-        self.to_write = to_write;
+        let most = if std::mem::take(&mut self.must_write_all) { usize::MAX } else { WRITES_MAX };
+        let earlier_events = turn.events.len();
+        let mut done = 0;
+        // A connection that was only read has no output, and so adds no event.
+        while done < self.to_write.len() && turn.events.len() - earlier_events < most {
+            self.write_one(self.to_write[done], turn);
+            done += 1;
+        }
+        self.to_write.drain(..done);
+
         while let Some((_, id)) = self.timeouts.first().filter(|(at, _)| *at <= Instant::now()) {
             self.drop_connection(*id, turn);
         }
@@ -172,6 +210,7 @@ impl Sockets {
     fn write_one(&mut self, id: ConnectionId, turn: &mut Turn) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         entry.is_to_write = false;
+        entry.deferred = 0;
         let (needs, drained) = entry.connection.write();
         if drained > 0 && entry.connection.is_open() {
             turn.events.push((id, ClientEvent::Drained(drained)));
@@ -194,7 +233,7 @@ impl Sockets {
 
     /// When [`Self::write`] must be called without a readiness event.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.timeouts.first().map(|(at, _)| *at)
+        if self.has_output() { Some(Instant::now()) } else { self.timeouts.first().map(|(at, _)| *at) }
     }
 
     fn set_timeout(&mut self, id: ConnectionId, after: Duration) {

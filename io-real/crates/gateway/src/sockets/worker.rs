@@ -11,7 +11,7 @@ use mio::{Events, Poll, Token, Waker};
 use tigerchat_core::types::ConnectionId;
 use tigerchat_runtime::thread::{self, JoinHandle};
 
-use super::{Command, INPUT_MAX, Sockets};
+use super::{Command, INPUT_MAX, Sockets, WRITES_MAX};
 use crate::turn::Turn;
 
 const WAKE: Token = Token(0);
@@ -32,6 +32,8 @@ pub(crate) struct Worker {
 struct Mailbox {
     commands: Vec<(ConnectionId, Command)>,
     turn: Turn,
+    /// The thread has left writes for its next turn.
+    has_output: bool,
     is_stopped: bool,
 }
 
@@ -79,6 +81,12 @@ impl Worker {
         }
     }
 
+    /// Whether the thread has more writes before it than it does in a turn.
+    pub(crate) fn has_backlog(&self) -> bool {
+        let mailbox = lock(&self.mailbox);
+        mailbox.has_output || mailbox.commands.len() >= WRITES_MAX
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         self.thread.is_finished()
     }
@@ -122,6 +130,7 @@ fn run(mut poll: Poll, mut sockets: Sockets, mailbox: &Mutex<Mailbox>, edge: &Wa
             sockets.read(&mut turn);
         }
         sockets.write(&mut turn);
+        lock(mailbox).has_output = sockets.has_output();
         if !turn.events.is_empty() {
             lock(mailbox).turn.append(&mut turn);
             edge.wake()?;

@@ -35,6 +35,8 @@ const GOODBYE: Duration = Duration::from_millis(500);
 const FEW_WRITES: usize = 32;
 /// It learns of more within this time, together with whatever else arrives.
 const WRITES_REPORTED: Duration = Duration::from_millis(1);
+/// The time between two slices of fan-out while the sockets have a backlog, behind which every reply would wait.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(2);
 
 /// What the edge has for the links.
 #[derive(Debug)]
@@ -199,6 +201,9 @@ impl Front {
             self.io.gateway.write(&mut self.turn);
         }
         self.has_output = false;
+
+        let pause = if self.io.gateway.has_backlog() { BACKLOG_PAUSE } else { Duration::ZERO };
+        edge_of(&mut self.node).set_slice_pause(pause);
     }
 
     /// Sends the clients away. `poll` is the one that their sockets are registered with.

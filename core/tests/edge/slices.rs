@@ -1,0 +1,143 @@
+//! Tests of fan-out in slices.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tigerchat_core::chat::Limits;
+
+use crate::support::cluster::Cluster;
+use crate::support::gateway::Harness;
+use crate::support::users::{User, column};
+
+const MEMBERS: usize = 6;
+const SLICE: usize = 2;
+/// Milliseconds between two slices.
+const PAUSE: u64 = 50;
+
+/// ada owns the private room `hall`. Its other members have subscribed on edge 1.
+struct Hall {
+    harness: Harness,
+    ada: User,
+    members: Vec<User>,
+}
+
+impl Hall {
+    fn new() -> Self {
+        let mut harness = Harness::on(Cluster::with_limits(Limits::tiny()).upgraded());
+        harness.pass(1_100);
+
+        let mut ada = harness.user(0, "ada");
+        ada.ok(&mut harness, "room_create", json!({"room": "hall", "kind": "private"}));
+        let mut members = Vec::new();
+        for number in 0..MEMBERS {
+            let name = format!("user{number}");
+            ada.ok(&mut harness, "member_add", json!({"room": "hall", "user": name}));
+            let mut member = harness.user(1, &name);
+            member.ok(&mut harness, "subscribe", json!({"room": "hall", "markers": true}));
+            members.push(member);
+        }
+
+        harness.pass(1_100);
+        for member in &mut members {
+            member.all_pushes(&mut harness);
+        }
+        harness.edge(1).trace_slices(SLICE);
+        harness.edge(1).set_slice_pause(Duration::from_millis(PAUSE));
+        Self { harness, ada, members }
+    }
+
+    fn publish(&mut self, text: &str) -> u64 {
+        self.ada.send(&mut self.harness, "hall", text)
+    }
+
+    /// The bodies of the entries that a member has received since the last call.
+    fn bodies(&mut self, member: usize) -> Value {
+        column(&self.members[member].pushes(&mut self.harness, "event"), "body")
+    }
+
+    /// The number of members that get a kind of push, for each millisecond in which any does.
+    fn recipients(&mut self, kind: &str) -> Vec<usize> {
+        let mut counts = Vec::new();
+        for _ in 0..8 * PAUSE {
+            let pushes = self.members.iter_mut().map(|member| member.pushes(&mut self.harness, kind));
+            counts.push(pushes.filter(|pushes| !pushes.is_empty()).count());
+            self.harness.pass(1);
+        }
+        counts.retain(|count| *count > 0);
+        counts
+    }
+}
+
+#[test]
+fn h55_the_pushes_of_a_message_go_out_in_slices() {
+    for kind in ["event", "room_changed", "marker"] {
+        let mut hall = Hall::new();
+        hall.publish("a");
+        assert_eq!(hall.recipients(kind), [SLICE; MEMBERS / SLICE], "{kind}");
+    }
+}
+
+#[test]
+fn presence_and_signals_go_out_in_slices() {
+    let mut hall = Hall::new();
+    hall.ada.ok(&mut hall.harness, "subscribe", json!({"room": "hall"}));
+    assert_eq!(hall.recipients("presence"), [SLICE; MEMBERS / SLICE]);
+
+    hall.ada.ok(&mut hall.harness, "signal", json!({"room": "hall", "body": {"typing": true}}));
+    assert_eq!(hall.recipients("signal"), [SLICE; MEMBERS / SLICE]);
+}
+
+#[test]
+fn a_small_room_does_not_wait_for_a_pass() {
+    let mut hall = Hall::new();
+    let last = &mut hall.members[MEMBERS - 1];
+    last.ok(&mut hall.harness, "room_open", json!({"room": "small"}));
+    last.ok(&mut hall.harness, "subscribe", json!({"room": "small"}));
+
+    hall.publish("large");
+    hall.ada.send(&mut hall.harness, "small", "small");
+    hall.harness.pass(4 * PAUSE);
+    assert_eq!(hall.bodies(MEMBERS - 1), json!(["small", "large"]));
+}
+
+#[test]
+fn h56_a_member_who_is_removed_during_a_pass_gets_only_the_earlier_entries() {
+    let mut hall = Hall::new();
+    hall.publish("a");
+    hall.publish("b");
+    hall.ada.ok(&mut hall.harness, "member_remove", json!({"room": "hall", "user": "user5"}));
+    hall.publish("secret");
+    hall.harness.pass(10 * PAUSE);
+
+    let removed = hall.bodies(5).to_string();
+    assert!(removed.starts_with(r#"["a","b""#) && !removed.contains("secret"), "{removed}");
+    assert_eq!(hall.bodies(4)[3], "secret");
+}
+
+#[test]
+fn h52_a_room_that_shrinks_during_a_pass_keeps_its_order() {
+    let mut hall = Hall::new();
+    hall.publish("a");
+    for member in &mut hall.members[..MEMBERS - 1] {
+        member.ok(&mut hall.harness, "unsubscribe", json!({"room": "hall"}));
+    }
+    hall.publish("b");
+    hall.harness.pass(10 * PAUSE);
+
+    assert_eq!(hall.bodies(MEMBERS - 1), json!(["a", "b"]));
+    assert_eq!(hall.harness.edge(1).stats().lagged, 0);
+}
+
+#[test]
+fn a_full_queue_delivers_its_oldest_entries_at_once() {
+    let mut hall = Hall::new();
+    hall.harness.edge(1).set_slice_pause(Duration::from_secs(60));
+    for number in 0..100 {
+        hall.publish(&number.to_string());
+    }
+
+    let bodies = hall.bodies(MEMBERS - 1);
+    let count = bodies.as_array().unwrap().len();
+    assert!((1..100).contains(&count), "{count}");
+    assert_eq!(bodies, (0..count).map(|number| number.to_string()).collect::<Value>());
+}
