@@ -178,7 +178,7 @@ impl Driver {
 
     /// Sends a request on the first connection, and waits for its answer.
     pub(super) fn ask(&mut self, request: &[u8], timeout: Duration) -> Outcome<String> {
-        self.queue(0).output.extend_from_slice(request);
+        self.send(0, request);
         self.answers(1, timeout)
     }
 
@@ -210,6 +210,11 @@ impl Driver {
         connection.codec.publish(room, &mut connection.output);
     }
 
+    /// Adds a request to what the next turn writes.
+    pub(super) fn send(&mut self, number: usize, request: &[u8]) {
+        self.queue(number).output.extend_from_slice(request);
+    }
+
     fn queue(&mut self, number: usize) -> &mut Connection {
         let connection = &mut self.connections[number];
         if !std::mem::replace(&mut connection.is_queued, true) {
@@ -219,13 +224,22 @@ impl Driver {
     }
 
     /// Writes all output, waits for input, and passes each reply to `take` with its connection's number.
-    pub(super) fn turn(&mut self, mut take: impl FnMut(usize, Reply<'_>)) -> Outcome<()> {
+    pub(super) fn turn(&mut self, take: impl FnMut(usize, Reply<'_>)) -> Outcome<()> {
+        self.turn_within(TURN_MAX, take)
+    }
+
+    /// A turn that waits for input for at most `wait`.
+    pub(super) fn turn_within(
+        &mut self,
+        wait: Duration,
+        mut take: impl FnMut(usize, Reply<'_>),
+    ) -> Outcome<()> {
         check_interrupt()?;
         for number in self.queued.drain(..) {
             self.connections[number].is_queued = false;
             self.connections[number].write()?;
         }
-        match self.poll.poll(&mut self.events, Some(TURN_MAX)) {
+        match self.poll.poll(&mut self.events, Some(wait)) {
             Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(()),
             polled => polled?,
         }

@@ -3,6 +3,7 @@
 
 mod application;
 pub(crate) mod counts;
+mod crowd;
 mod driver;
 mod nats;
 mod pairs;
@@ -26,7 +27,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::repository::{Outcome, cargo};
+use crate::repository::{Outcome, cargo, verdict};
 use application::Workload;
 use rows::{Load, Measured, ROWS, Row, System};
 use tools::Program;
@@ -48,6 +49,8 @@ Runs TigerChat, NATS and Redis with three replicas each under the same loads, an
   --against FILE    Instead, pair TigerChat with this other build of it
   --shards A,B      Instead, measure only TigerChat with these numbers of shards, up to 16: throughput,
                     idle CPU, and failover after a node is killed
+  --crowd USERS     Instead, have this many users enter one room, read and react, once. Fails if they get too many pushes
+  --subscribe HOW   The crowd's subscriptions: timeline, or plain for no options and no limit on pushes [default: timeline]
   --workload NAME   Instead, run this workload of `tigerchat bench`: peak, which is compared with PostgreSQL, or app
   --rooms A,B       Its numbers of private rooms [default: as many as fit the cache, and ten times as many]
   --filler MIB      As for `tigerchat bench`";
@@ -63,6 +66,8 @@ struct Options {
     json: Option<PathBuf>,
     plot: Option<PathBuf>,
     shards: Vec<u32>,
+    crowd: Option<usize>,
+    is_plain: bool,
     workload: Option<Workload>,
     rooms: Vec<u32>,
     filler: Option<u32>,
@@ -106,6 +111,8 @@ impl Options {
                     options.shards =
                         value?.split(',').map(|text| number(text, 1..=16)).collect::<Result<_, _>>()?;
                 }
+                "--crowd" => options.crowd = Some(number(value?, 1..=100_000)? as usize),
+                "--subscribe" => options.is_plain = crowd::is_plain(value?)?,
                 "--workload" => options.workload = Some(Workload::parse(value?)?),
                 "--rooms" => {
                     let rooms = value?.split(',').map(|text| number(text, 100..=1_000_000));
@@ -121,6 +128,12 @@ impl Options {
         if options.against.is_some() && (options.plot.is_some() || !options.shards.is_empty()) {
             return Err("--against takes neither --shards nor --plot".into());
         }
+        let suits_crowd = |flag: &String| {
+            ["--crowd", "--subscribe", "--binary", "--set", "--json"].contains(&flag.as_str())
+        };
+        if options.crowd.is_some() && !arguments.iter().step_by(2).all(suits_crowd) {
+            return Err("--crowd takes only --subscribe, --binary, --set and --json".into());
+        }
         options.check_workload()?;
         Ok(options)
     }
@@ -128,6 +141,7 @@ impl Options {
     fn check_workload(&self) -> Outcome<()> {
         let has_other_mode = self.against.is_some() || !self.shards.is_empty();
         let problem = match self.workload {
+            _ if self.is_plain && self.crowd.is_none() => "--subscribe needs --crowd",
             None if !self.rooms.is_empty() || self.filler.is_some() => "--rooms and --filler need --workload",
             Some(_) if has_other_mode || self.plot.is_some() || self.rows.len() < ROWS.len() => {
                 "--workload takes none of --against, --shards, --rows and --plot"
@@ -146,7 +160,8 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     }
     let options = Options::parse(arguments)?;
     // A workload's load comes from other programs.
-    if cfg!(debug_assertions) && options.workload.is_none() {
+    let is_light = options.workload.is_some() || options.crowd.is_some_and(|size| size <= crowd::SMALL);
+    if cfg!(debug_assertions) && !is_light {
         return Err(run_optimized(arguments));
     }
     let ours = tools::tigerchat(options.binary.as_deref())?;
@@ -157,7 +172,13 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         format!("three replicas and the clients on {cores} cores, medians of {rounds} x {seconds} s");
     let mut json =
         json!({"tigerchat": ours.version, "settings": options.settings, "cores": cores, "seconds": seconds});
-    if let Some(workload) = options.workload {
+    let mut has_passed = true;
+    if let Some(size) = options.crowd {
+        println!("TigerChat {}: three replicas and {size} users on {cores} cores.\n", ours.version);
+        let report = crowd::run(&ours.path, size, &options)?;
+        has_passed = options.is_plain || verdict("crowd", &report.problems);
+        json["crowd"] = report.phases.into();
+    } else if let Some(workload) = options.workload {
         let report = application::run(&ours, workload, &options)?;
         println!("TigerChat {}: {method}.\n{}", ours.version, report.tables()?);
         json["workload"] = report.json();
@@ -182,7 +203,7 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         json["shards"] = shards;
     }
     write(options.json.as_ref(), &format!("{json:#}\n"))?;
-    Ok(true)
+    Ok(has_passed)
 }
 
 /// Replaces this process with an optimized build of itself, since it is the load generator. Returns only on failure.
@@ -296,6 +317,7 @@ mod tests {
             ("--workload hall", "--workload: expected peak or app, found hall"),
             ("--workload peak --seconds 0.5", "--workload needs whole --seconds"),
             ("--rooms 100", "--rooms and --filler need --workload"),
+            ("--crowd 9 --rounds 2", "--crowd takes only --subscribe, --binary, --set and --json"),
             ("--json", "--json needs a value"),
             ("--fast", "unknown option --fast"),
         ] {

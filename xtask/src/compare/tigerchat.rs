@@ -39,6 +39,16 @@ pub(super) struct TigerChat {
 impl TigerChat {
     /// Without `shards`, the cluster has one shard and no directory. `settings` are arguments for `serve --set`.
     pub(super) fn start(program: &Path, shards: Option<u32>, settings: &[String]) -> Outcome<Self> {
+        Self::with_users(program, shards, settings, USERS_MAX)
+    }
+
+    /// Like [`Self::start`], with tokens for this many users.
+    pub(super) fn with_users(
+        program: &Path,
+        shards: Option<u32>,
+        settings: &[String],
+        users: usize,
+    ) -> Outcome<Self> {
         let secret = random_secret()?;
         let mut servers = Servers::new()?;
         let folder = servers.folder().join("cluster");
@@ -46,7 +56,7 @@ impl TigerChat {
         init.arg("init").arg(&folder).args(shards.map(|shards| format!("--shards={shards}")));
         output_of(init.args((0..NODES).map(|node| format!("--node=n{node}={}", servers.address(node, 0)))))?;
         let mut tokens = String::new();
-        for user in 0..USERS_MAX {
+        for user in 0..users {
             write!(tokens, "user-{user} ")?;
             Sha256::digest(token(secret, user)).iter().try_for_each(|byte| write!(tokens, "{byte:02x}"))?;
             tokens.push('\n');
@@ -64,6 +74,10 @@ impl TigerChat {
             servers.wait_for(|| get(admin, "/readyz"))?;
         }
         Ok(Self { servers, secret, openings: AtomicU32::new(0) })
+    }
+
+    pub(super) fn token(&self, user: usize) -> String {
+        token(self.secret, user)
     }
 
     fn server_token(&self, program: &Path) -> Outcome<String> {
@@ -150,7 +164,7 @@ impl Cluster for TigerChat {
     }
 
     fn codec(&self, user: usize) -> Box<dyn Codec> {
-        Box::new(WebSocket::new(token(self.secret, user)))
+        Box::new(WebSocket::new(self.token(user)))
     }
 
     fn create(&self, rooms: &[Room]) -> Outcome<()> {
@@ -198,7 +212,7 @@ fn get(server: SocketAddr, path: &str) -> Outcome<String> {
     if response.starts_with("HTTP/1.1 200") { Ok(response) } else { Err(refusal(response.as_bytes())) }
 }
 
-struct WebSocket {
+pub(super) struct WebSocket {
     token: String,
     is_upgraded: bool,
     /// With the time and `published`, it makes keys unique.
@@ -209,10 +223,45 @@ struct WebSocket {
 }
 
 impl WebSocket {
-    fn new(token: String) -> Self {
+    pub(super) fn new(token: String) -> Self {
         static SERIAL: AtomicU32 = AtomicU32::new(0);
         let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
         Self { token, is_upgraded: false, serial, published: 0, millis: None }
+    }
+
+    /// Decodes the first frame. `classify` gets its text, and returns `None` for an error.
+    pub(super) fn decode_with<'a>(
+        &mut self,
+        input: &'a [u8],
+        output: &mut Vec<u8>,
+        classify: impl FnOnce(&'a [u8]) -> Option<Reply<'a>>,
+    ) -> Decoded<'a> {
+        if !self.is_upgraded {
+            let Some(end) = input.windows(4).position(|four| four == b"\r\n\r\n") else { return Ok(None) };
+            self.is_upgraded = input.starts_with(b"HTTP/1.1 101");
+            let head = &input[..end];
+            return if self.is_upgraded {
+                Ok(Some((Reply::Answer(head), end + 4)))
+            } else {
+                Err(refusal(head))
+            };
+        }
+        let (start, size) = match *input {
+            [_, 127, ..] => return Err("the server sent a frame of more than 64 KiB".into()),
+            [_, 126, high, low, ..] => (4, usize::from(u16::from_be_bytes([high, low]))),
+            [_, size @ ..=125, ..] => (2, usize::from(size)),
+            _ => return Ok(None),
+        };
+        let Some(payload) = input.get(start..start + size) else { return Ok(None) };
+        let reply = match input[0] {
+            TEXT => classify(payload).ok_or_else(|| refusal(payload))?,
+            PING => {
+                output.extend(framed("{}"));
+                Reply::Other
+            }
+            _ => return Err(refusal(payload)),
+        };
+        Ok(Some((reply, start + size)))
     }
 }
 
@@ -246,32 +295,7 @@ impl Codec for WebSocket {
     }
 
     fn decode<'a>(&mut self, input: &'a [u8], output: &mut Vec<u8>) -> Decoded<'a> {
-        if !self.is_upgraded {
-            let Some(end) = input.windows(4).position(|four| four == b"\r\n\r\n") else { return Ok(None) };
-            self.is_upgraded = input.starts_with(b"HTTP/1.1 101");
-            let head = &input[..end];
-            return if self.is_upgraded {
-                Ok(Some((Reply::Answer(head), end + 4)))
-            } else {
-                Err(refusal(head))
-            };
-        }
-        let (start, size) = match *input {
-            [_, 127, ..] => return Err("the server sent a frame of more than 64 KiB".into()),
-            [_, 126, high, low, ..] => (4, usize::from(u16::from_be_bytes([high, low]))),
-            [_, size @ ..=125, ..] => (2, usize::from(size)),
-            _ => return Ok(None),
-        };
-        let Some(payload) = input.get(start..start + size) else { return Ok(None) };
-        let reply = match input[0] {
-            TEXT => classify(payload).ok_or_else(|| refusal(payload))?,
-            PING => {
-                output.extend(framed("{}"));
-                Reply::Other
-            }
-            _ => return Err(refusal(payload)),
-        };
-        Ok(Some((reply, start + size)))
+        self.decode_with(input, output, classify)
     }
 }
 
