@@ -32,6 +32,13 @@ def server_frame(message):
     return bytes([TEXT]) + size + payload
 
 
+def client_frame(message):
+    """A mask of zeros leaves the payload as it is."""
+    frame = server_frame(message)
+    start = 2 if frame[1] < 126 else 4
+    return bytes([TEXT, frame[1] | 0x80]) + frame[2:start] + bytes(4) + frame[start:]
+
+
 def forward(link, message):
     return False
 
@@ -144,8 +151,8 @@ class Proxy(contextlib.AbstractContextManager):
             for link in self.links:
                 link.cut()
 
-    def heal(self, on_frame=forward):
-        self.on_command, self.on_frame = forward, on_frame
+    def heal(self, on_frame=forward, on_command=forward):
+        self.on_command, self.on_frame = on_command, on_frame
         self.is_offline = False
 
     def params(self, method):

@@ -8,23 +8,25 @@ from cluster import new_key, token
 from proxy import event_of
 from views import SEEDS, Inbox, Timeline
 
-ROUNDS, STEPS = 3, 70
+STEPS = 70
 KEYLESS = {"read", "inbox_set", "block", "unblock"}
 INBOX_CHANGES = [{name: value} for name in ("hidden", "silenced") for value in (True, False)]
 INBOX_CHANGES.append({"hidden": True, "until_message": True})
 
 
 class Run:
-    def __init__(self, seed, cluster, proxy, driver, device, user):
+    def __init__(self, seed, cluster, proxy, driver, device, user, verify):
         self.random, self.cluster, self.proxy, self.driver = random.Random(seed), cluster, proxy, driver
         self.user, self.owner = user, f"{user}.owner"
         self.rooms = [f"{user}.{name}" for name in "abc"]
         # How often each of the next entries is delivered.
         self.copies = []
+        # Without `verify`, timelines get summaries, and cannot tell a lost entry from one that is left out.
+        self.faults = [0, 2] if verify else [2]
         for room in self.rooms:
             self.create(room)
         proxy.heal(self.on_frame)
-        driver.send("connect", edges=proxy.urls, verify=True)
+        driver.send("connect", edges=proxy.urls, verify=verify)
         variants = [{}, {"limit": 6}, {"thread": "2"}]
         self.timelines = [Timeline(driver, device, self.rooms[0], page_size=3, **options) for options in variants]
         self.inbox = Inbox(driver, device, page_size=2)
@@ -81,7 +83,7 @@ class Run:
             (1, lambda: act(owner, "member_remove", room=room, user=user)),
             (4, lambda: self.admit(room)),
             (0.5, lambda: self.replace(room)),
-            (3, lambda: self.copies.append(pick([0, 2]))),
+            (3, lambda: self.copies.append(pick(self.faults))),
             (2, self.proxy.disconnect),
             (15, lambda: self.proxy.heal(self.on_frame)),
         ]
@@ -98,10 +100,11 @@ class Run:
             view.assert_current()
 
 
+@pytest.mark.parametrize(("verify", "rounds"), [(True, 3), (False, 1)], ids=["entries", "summaries"])
 @pytest.mark.parametrize("seed", SEEDS)
-def test_random_operations(cluster, proxy, launch, device, user, seed):
-    run = Run(seed, cluster, proxy, launch(), device, user)
-    for number in range(ROUNDS):
+def test_random_operations(cluster, proxy, launch, device, user, seed, verify, rounds):
+    run = Run(seed, cluster, proxy, launch(), device, user, verify)
+    for number in range(rounds):
         for step in range(STEPS):
             if (seed % 3, number, step) == (0, 1, STEPS // 2):
                 cluster.primary().kill()

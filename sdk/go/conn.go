@@ -59,6 +59,8 @@ type conn struct {
 	requests map[uint64]request
 	unsent   [][]byte
 	rooms    map[string]*wireRoom
+	// needsPresence is set once the edge has refused "presence":"none", as an earlier server does.
+	needsPresence bool
 	// farewell is the last error without an id, which explains a close that follows.
 	farewell *Error
 	// pause is how long the edge has asked the client to stay away.
@@ -250,14 +252,21 @@ func (c *conn) watch() {
 type push struct {
 	Room          string         `json:"room"`
 	Event         *Event         `json:"event"`
-	Live          *Live          `json:"live"`
 	Signal        *Signal        `json:"signal"`
 	Presence      *Presence      `json:"presence"`
 	PresenceCount *PresenceCount `json:"presence_count"`
 	RoomChanged   *InboxChange   `json:"room_changed"`
 	Marker        *Marker        `json:"marker"`
 	BlocksChanged *struct{}      `json:"blocks_changed"`
-	Resync        *struct {
+	Live          *struct {
+		Commit
+		Live
+	} `json:"live"`
+	Summary *struct {
+		Commit
+		Summary
+	} `json:"summary"`
+	Resync *struct {
 		Code  Code   `json:"code"`
 		First uint64 `json:"first,string"`
 	} `json:"resync"`
@@ -333,6 +342,12 @@ func (c *conn) onPush(push *push) error {
 		if push.Event != nil {
 			c.client.raiseFloor(push.Event.Commit)
 			c.client.epochs.learn(push.Room, push.Event.Epoch, push.Event.Seq)
+		}
+		if push.Live != nil {
+			c.client.raiseFloor(push.Live.Commit)
+		}
+		if push.Summary != nil {
+			c.client.raiseFloor(push.Summary.Commit)
 		}
 		c.onRoomPush(push)
 	}

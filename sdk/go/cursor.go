@@ -26,6 +26,7 @@ func (s *Subscription) request(session Session) object {
 		if isUnconfirmed && session.Recoveries > 0 {
 			// With its cluster and chain value, the edge checks it against the recoveries.
 			since = *s.cursor
+			since.Uncounted = 0
 		}
 		if s.skipTo != 0 {
 			since.Seq, since.Chain = s.skipTo, ""
@@ -60,6 +61,9 @@ func (s *Subscription) confirmSkip(first uint64) {
 
 func (s *Subscription) jump(reason Reason, first uint64) {
 	s.cursor.Seq, s.cursor.Chain, s.skipTo = first-1, "", 0
+	if reason == Retention {
+		s.cursor.Uncounted = 0
+	}
 	s.enqueue(Discontinuity{Reason: reason, First: first})
 }
 
@@ -106,6 +110,9 @@ func (s *Subscription) onEvent(event *Event) {
 			return
 		}
 	}
+	if s.stream.hasSummaries && (event.Seq != s.cursor.counted()+1 || event.Kind == KindReaction) {
+		s.cursor.leaveOut(event.Seq)
+	}
 	s.cursor.Seq, s.cursor.Chain = event.Seq, event.Chain
 	if thread := s.options.Thread; thread != s.stream.thread && !event.concerns(thread) {
 		return
@@ -122,7 +129,9 @@ func (s *Subscription) onEvent(event *Event) {
 }
 
 func (s *Subscription) onLive(live Live) {
-	if live.Seq > s.cursor.Seq {
+	if s.stream.hasSummaries {
+		s.cursor.leaveOut(live.Seq)
+	} else if live.Seq > s.cursor.Seq {
 		s.cursor.Seq, s.cursor.Chain = live.Seq, ""
 	}
 	s.liveOn = s.stream

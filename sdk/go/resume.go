@@ -30,14 +30,19 @@ type stream struct {
 	room string
 	// seq is the last entry received, and head the room's head at the start.
 	epoch, seq, head uint64
-	// thread, hasUsers and hasMarkers are what the edge was asked for.
-	thread               uint64
-	hasUsers, hasMarkers bool
-	isLive               bool
-	count                PresenceCount
+	// thread, hasPresence, hasUsers and hasMarkers are what the edge was asked for.
+	thread                            uint64
+	hasPresence, hasUsers, hasMarkers bool
+	isLive                            bool
+	count                             PresenceCount
+	// With hasSummaries, the summaries to come cover every entry after summarized.
+	hasSummaries bool
+	summarized   uint64
 	// These identify the latest reload of each list, so that an earlier one stops.
 	rosterRound, markersRound int
 }
+
+func (st *stream) hasGaps() bool { return st.thread != 0 || st.hasSummaries }
 
 func (c *conn) readers(st *stream) iter.Seq[*Subscription] {
 	return func(yield func(*Subscription) bool) {
@@ -102,6 +107,7 @@ func (c *conn) join(st *stream, s *Subscription) bool {
 	head, wanted := max(st.head, st.seq), s.options
 	switch {
 	case st.thread != 0 && st.thread != wanted.Thread, wanted.Presence == PresenceUsers && !st.hasUsers,
+		wanted.Presence != PresenceOff && !st.hasPresence, st.hasSummaries && !wanted.ReactionCounts,
 		wanted.Markers && !st.hasMarkers, s.cursor == nil && wanted.Last > 0:
 		return false
 	case s.cursor == nil:
@@ -113,6 +119,7 @@ func (c *conn) join(st *stream, s *Subscription) bool {
 	}
 	s.stream = st
 	s.attach(c, st.epoch, head)
+	s.checkTotals()
 	if wanted.Presence != PresenceOff && st.count.CountsOnly {
 		s.roster.setCount(st.count)
 	}
@@ -125,40 +132,70 @@ func (c *conn) join(st *stream, s *Subscription) bool {
 	return true
 }
 
-// subscribe starts a stream at the lowest position that the edge has yet to check, or else at the lowest of all.
-func (c *conn) subscribe(wire *wireRoom, active []*Subscription) {
-	seq := func(s *Subscription) uint64 { return cmp.Or(s.cursor, &Position{}).Seq }
-	slices.SortStableFunc(active, func(a, b *Subscription) int { return cmp.Compare(seq(a), seq(b)) })
-	lead := active[max(slices.IndexFunc(active, func(s *Subscription) bool { return s.checkedOn != c }), 0)]
-	st := &stream{room: lead.room, thread: lead.options.Thread}
+// planStream returns the smallest stream that serves all active subscriptions.
+func (c *conn) planStream(lead *Subscription, active []*Subscription) *stream {
+	st := &stream{room: lead.room, thread: lead.options.Thread, hasPresence: c.needsPresence, hasSummaries: true}
 	for _, s := range active {
 		if s.options.Thread != st.thread {
 			st.thread = 0
 		}
+		st.hasPresence = st.hasPresence || s.options.Presence != PresenceOff
 		st.hasUsers = st.hasUsers || s.options.Presence == PresenceUsers
 		st.hasMarkers = st.hasMarkers || s.options.Markers
+		st.hasSummaries = st.hasSummaries && s.options.ReactionCounts
 	}
-	members := lead.request(c.session)
+	return st
+}
+
+// request returns the parameters of subscribe for this stream, at the position of lead.
+func (st *stream) request(lead *Subscription, session Session) object {
+	members := lead.request(session)
 	if st.thread != 0 {
 		members["thread"] = st.thread
 	}
-	if !st.hasUsers {
-		// Also if presence is not wanted, because counts are less traffic.
+	if !st.hasPresence {
+		members["presence"] = "none"
+	} else if !st.hasUsers {
 		members["presence"] = "counts"
 	}
 	if st.hasMarkers {
 		members["markers"] = true
 	}
+
+	if st.hasSummaries {
+		members["reactions"] = "counts"
+		if lead.cursor != nil && lead.cursor.Uncounted > 0 && lead.skipTo == 0 {
+			members["counted"] = lead.cursor.counted()
+		}
+	}
+	return members
+}
+
+func refusesPresence(refusal *Error) bool {
+	return refusal != nil && refusal.Code == ErrMalformed && cmp.Or(refusal.Member, "presence") == "presence"
+}
+
+// subscribe starts a stream at the lowest position that the edge has yet to check, or else at the lowest of all.
+func (c *conn) subscribe(wire *wireRoom, active []*Subscription) {
+	seq := func(s *Subscription) uint64 { return cmp.Or(s.cursor, &Position{}).Seq }
+	slices.SortStableFunc(active, func(a, b *Subscription) int { return cmp.Compare(seq(a), seq(b)) })
+	lead := active[max(slices.IndexFunc(active, func(s *Subscription) bool { return s.checkedOn != c }), 0)]
+	st := c.planStream(lead, active)
+	members := st.request(lead, c.session)
 	c.command(st.room, "subscribe", members, func(answer reply) {
 		var result struct {
 			Epoch uint64 `json:"epoch,string"`
 			First uint64 `json:"first,string"`
 			Head  uint64 `json:"head,string"`
 			Next  uint64 `json:"next,string"`
+			// An earlier server omits it, and sends every entry.
+			Counted string `json:"counted"`
 		}
 		wire.isSubscribed = answer.err == nil
 		switch {
 		case lead.err != nil:
+		case !st.hasPresence && refusesPresence(answer.err):
+			c.needsPresence = true
 		case answer.err != nil:
 			lead.onRefused(answer.err)
 		case json.Unmarshal(answer.result, &result) != nil || result.Next == 0:
@@ -168,6 +205,8 @@ func (c *conn) subscribe(wire *wireRoom, active []*Subscription) {
 			lead.attach(c, result.Epoch, result.Next-1)
 			st.epoch, st.seq, st.head = result.Epoch, max(lead.cursor.Seq, lead.skipTo), result.Head
 			lead.confirmSkip(result.First)
+			st.hasSummaries = result.Counted != ""
+			st.summarized = lead.cursor.counted()
 			wire.stream = st
 		}
 	})
@@ -225,7 +264,7 @@ func (c *conn) onRoomPush(push *push) {
 	case push.Event != nil:
 		mustPause = !c.onEvent(st, push.Event)
 	case push.Live != nil:
-		if mustPause = !c.onLive(st, *push.Live); !mustPause {
+		if mustPause = !c.onLive(st, push.Live.Live); !mustPause {
 			wire.pauses = backoff{}
 		}
 	case push.Resync != nil:
@@ -238,6 +277,8 @@ func (c *conn) onRoomPush(push *push) {
 				mustPause = false
 			}
 		}
+	case push.Summary != nil:
+		c.onSummary(st, push.Summary.Summary)
 	case push.Signal != nil:
 		for s := range c.readers(st) {
 			// Signals must not fill the buffer, or they would interrupt the subscription.
@@ -259,7 +300,7 @@ func (c *conn) onRoomPush(push *push) {
 
 // onEvent returns false for a gap, after which the client must subscribe again.
 func (c *conn) onEvent(st *stream, event *Event) bool {
-	if event.Epoch != st.epoch || event.Seq > st.seq+1 && st.thread == 0 {
+	if event.Epoch != st.epoch || event.Seq > st.seq+1 && !st.hasGaps() {
 		return false
 	}
 	st.seq = max(st.seq, event.Seq)
@@ -271,7 +312,7 @@ func (c *conn) onEvent(st *stream, event *Event) bool {
 
 // onLive returns false for a gap.
 func (c *conn) onLive(st *stream, live Live) bool {
-	if live.Seq > st.seq && st.thread == 0 {
+	if live.Seq > st.seq && !st.hasGaps() {
 		return false
 	}
 	st.seq, st.isLive = max(st.seq, live.Seq), true

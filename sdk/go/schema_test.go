@@ -97,6 +97,7 @@ func TestHandWrittenTypesAgreeWithTheSchema(t *testing.T) {
 	check(DeleteOptions{}, wire.UserDeleteRequest{})
 	check(DeviceUpdate{}, wire.DeviceSetRequest{})
 	check(ChangesQuery{}, wire.ChangesRequest{})
+	check(Summary{}, wire.Summary{})
 	check(Session{}, wire.Session{})
 
 	// These types serve several messages.

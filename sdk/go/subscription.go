@@ -9,8 +9,8 @@ import (
 	"slices"
 )
 
-// Update is what a subscription yields: an [*Event], [Live], [Discontinuity], [Signal], [Presence], [PresenceCount]
-// or [Marker].
+// Update is what a subscription yields: an [*Event], [Live], [Discontinuity], [Signal], [Presence], [PresenceCount],
+// [Marker] or [Summary].
 type Update interface{ isUpdate() }
 
 func (*Event) isUpdate()        {}
@@ -20,6 +20,7 @@ func (Signal) isUpdate()        {}
 func (Presence) isUpdate()      {}
 func (PresenceCount) isUpdate() {}
 func (Marker) isUpdate()        {}
+func (Summary) isUpdate()       {}
 
 // Live says that the subscription has caught up, at first or after an interruption.
 type Live struct {
@@ -64,6 +65,8 @@ type Position struct {
 	Seq     uint64 `json:"seq,string"`
 	// Chain is the chain value at Seq, if it is known.
 	Chain string `json:"chain,omitzero"`
+	// Uncounted is the number of entries up to Seq whose [Summary] is still due.
+	Uncounted uint64 `json:"uncounted,omitzero"`
 }
 
 // SubscribeOptions say where a subscription starts and what it reports. By default it starts at the room's head.
@@ -86,6 +89,9 @@ type SubscribeOptions struct {
 	// Buffer is how many updates may wait for the application. The default is 1,024. When it is full the subscription
 	// pauses, and resumes without a gap once half of them are read.
 	Buffer int
+	// ReactionCounts lets a [Summary] replace other users' reactions and changes of other members. Those entries still
+	// arrive with Verify, from an earlier server, and if another subscription to the room needs them.
+	ReactionCounts bool
 }
 
 type queued struct {
@@ -127,8 +133,12 @@ func (c *Client) Subscribe(ctx context.Context, room string, options *SubscribeO
 		return nil, err
 	}
 	s.options.Buffer = cmp.Or(s.options.Buffer, 1024)
+	s.options.ReactionCounts = s.options.ReactionCounts && !s.options.Verify
 	if since := s.options.Since; since != nil {
 		s.cursor, s.delivered = new(*since), *since
+		if !s.options.ReactionCounts {
+			s.cursor.Uncounted = 0
+		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -265,3 +265,22 @@ func TestMarkersAreListedAfterLiveAndNeverMoveBack(t *testing.T) {
 	equal(t, must(s.Next(e.ctx)), Marker{"cy", 2})
 	equal(t, len(s.markers.unreported), 0)
 }
+
+func TestAStoredPositionKeepsTheSummaryThatIsDue(t *testing.T) {
+	e := newFakeEdge(t)
+	client := e.connected(Config{})
+	options := SubscribeOptions{ReactionCounts: true, Since: &Position{Epoch: 3, Seq: 5, Uncounted: 2}}
+	done := background(func() (*Subscription, error) { return client.Subscribe(e.ctx, "r", &options) })
+	subscribe := e.expect("subscribe")
+	equal(t, fmt.Sprint(subscribe.members["counted"]), "3")
+	e.reply(subscribe, `{"epoch":"3","next":"6","counted":"3"}`)
+
+	s := must(done())
+	e.events(8)
+	e.expectEvents(s, 8)
+	equal(t, s.Position().Uncounted, uint64(5))
+
+	e.push(`"summary":{"seq":"9","counted":"9"}`)
+	equal(t, must(s.Next(e.ctx)), Summary{Seq: 9, Counted: 9})
+	equal(t, s.Position(), Position{Cluster: "c1", Epoch: 3, Seq: 9})
+}

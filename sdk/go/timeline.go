@@ -19,6 +19,7 @@ type TimelineOptions struct {
 	// Limit is the most committed messages in memory. The default is 1,000. Beyond it, messages leave at the other end.
 	Limit int
 	// Verify checks the entries that arrive live, as [SubscribeOptions.Verify] does. It does not check pages.
+	// It needs every entry, so avoid it in large rooms.
 	Verify bool
 }
 
@@ -182,7 +183,7 @@ func (t *Timeline) follow(ctx context.Context) error {
 		return err
 	}
 	// A thread follows the whole room too, because the edge's filter omits replies to its replies.
-	subscription, err := t.client.Subscribe(ctx, t.room, &SubscribeOptions{Since: &since, Verify: t.options.Verify})
+	subscription, err := t.client.Subscribe(ctx, t.room, &SubscribeOptions{Since: &since, Verify: t.options.Verify, ReactionCounts: true})
 	if err != nil {
 		return err
 	}
@@ -197,6 +198,8 @@ func (t *Timeline) follow(ctx context.Context) error {
 		switch update := update.(type) {
 		case *Event:
 			err = l.inTurn(ctx, func() error { return l.apply(update) })
+		case Summary:
+			err = l.inTurn(ctx, func() error { return l.applySummary(update) })
 		case Discontinuity:
 			if update.Reason == Retention {
 				return nil
@@ -303,7 +306,7 @@ func (l *loader) begin() (Position, error) {
 	if len(page.Messages) == 0 {
 		err = l.extend(l.ctx, older, page.From)
 	}
-	return Position{l.cluster, page.Epoch, page.Head, page.Chain}, err
+	return Position{Cluster: l.cluster, Epoch: page.Epoch, Seq: page.Head, Chain: page.Chain}, err
 }
 
 // extend reads beyond position until a page has a message: one may cover only edits and reactions.
@@ -365,7 +368,36 @@ func (l *loader) apply(event *Event) (err error) {
 		})
 	}
 	if needed.message != 0 {
-		_, err = l.read(l.ctx, HistoryQuery{From: needed.message, Limit: 1, Current: true}, l.state.refresh)
+		_, err = l.refresh(needed.message, 1)
 	}
 	return err
+}
+
+func (l *loader) applySummary(summary Summary) error {
+	for _, totals := range summary.Messages {
+		var isCurrent bool
+		if l.view.change(func() { isCurrent = l.state.applyTotals(totals) }); isCurrent {
+			continue
+		}
+		if _, err := l.refresh(totals.Seq, 1); err != nil {
+			return err
+		}
+	}
+
+	// Starting again would lose the pages that the user has scrolled to.
+	for seq := uint64(0); ; {
+		if l.view.locked(func() { seq = l.state.seqAfter(seq) }); seq == 0 || seq > summary.Stale {
+			return nil
+		}
+		page, err := l.refresh(seq, l.options.PageSize)
+		if err != nil {
+			return err
+		}
+		seq = max(seq, page.To)
+	}
+}
+
+// refresh reads messages of the window again.
+func (l *loader) refresh(from uint64, limit int) (HistoryPage, error) {
+	return l.read(l.ctx, HistoryQuery{From: from, Limit: limit, Current: true}, l.state.refresh)
 }

@@ -99,7 +99,7 @@ type stale struct{ message, parentOf uint64 }
 //
 // Invariant: a row includes the effect of every entry up to its asOf or the last applied entry, whichever is later. So a
 // page must be at least as new as the last applied entry. The rows are a range of the merged order, which in a global
-// room is not that of their Seq.
+// room is not that of their Seq. Other users' reactions may be missing until their totals arrive.
 type timelineState struct {
 	thread  uint64
 	limit   int
@@ -156,6 +156,16 @@ func (s *timelineState) highestSeq() (seq uint64) {
 		seq = max(seq, row.message.Seq)
 	}
 	return seq
+}
+
+// seqAfter returns the lowest Seq in the window that is above this one, or zero.
+func (s *timelineState) seqAfter(after uint64) (lowest uint64) {
+	for _, row := range s.rows {
+		if seq := row.message.Seq; seq > after && (lowest == 0 || seq < lowest) {
+			lowest = seq
+		}
+	}
+	return lowest
 }
 
 // reaches reports whether a message of the window has arrived no later than this entry.
@@ -301,6 +311,32 @@ func (s *timelineState) apply(event *Event) stale {
 	return stale{}
 }
 
+// applyTotals replaces a message's counts. It returns false if the message must be read again.
+func (s *timelineState) applyTotals(totals MessageTotals) bool {
+	at, found := s.search(totals.Seq)
+	if !found || s.rows[at].message.Erased || totals.AsOf <= s.rows[at].asOf {
+		return true
+	}
+
+	old := s.rows[at].message.Reactions
+	var reactions []Reaction
+	for _, total := range totals.Reactions {
+		known := indexOfEmoji(old, total.Emoji)
+		// A full list may have hidden a reaction of the user.
+		if known < 0 && len(old) >= reactionsListed {
+			return false
+		}
+		reactions = append(reactions, Reaction{Emoji: total.Emoji, Count: total.Count, Own: known >= 0 && old[known].Own})
+	}
+
+	edit(&s.rows[at].message).Reactions = ranked(reactions)
+	return true
+}
+
+func indexOfEmoji(reactions []Reaction, emoji string) int {
+	return slices.IndexFunc(reactions, func(r Reaction) bool { return EmojiKey(r.Emoji) == EmojiKey(emoji) })
+}
+
 func withReaction(reactions []Reaction, event *Event, user string) []Reaction {
 	var body struct {
 		Emoji  string
@@ -311,7 +347,7 @@ func withReaction(reactions []Reaction, event *Event, user string) []Reaction {
 	}
 	// The new item is found only if the emoji is not listed. Otherwise its count stays zero.
 	reactions = slices.Concat(reactions, []Reaction{{Emoji: body.Emoji}})
-	reaction := &reactions[slices.IndexFunc(reactions, func(r Reaction) bool { return EmojiKey(r.Emoji) == EmojiKey(body.Emoji) })]
+	reaction := &reactions[indexOfEmoji(reactions, body.Emoji)]
 	if body.Remove {
 		reaction.Count--
 	} else {

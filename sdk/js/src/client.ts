@@ -180,6 +180,9 @@ export class Client extends Api {
     signal?.throwIfAborted();
     if (this.state.status === "closed") throw closedError(this.state.error);
     const copy = { ...snapshot(rest), signal };
+    if (copy.presence === "none") delete copy.presence;
+    // The chain covers every entry.
+    if (this.#tenant !== undefined) delete copy.reactions;
     const feed: Feed = this.#feeds.get(room) ?? new Feed(this.#connection, room, () => this.#feeds.get(room) === feed && this.#feeds.delete(room));
     this.#feeds.set(room, feed);
     const subscription = new RoomSubscription(feed, this.#connection.epochs, room, copy, this.#tenant);

@@ -1,6 +1,6 @@
 // One subscription's position in a room, and what each entry or refusal means for it. It does no IO.
 import { isError, type TigerChatError, refusal } from "./errors.js";
-import { Kind, type RoomEvent, type Session, type U64 } from "./protocol.js";
+import { Kind, type RoomEvent, type Session, type Summary, type U64 } from "./protocol.js";
 import type { SubscribeOptions, Update } from "./updates.js";
 
 export interface CursorEvents {
@@ -14,6 +14,13 @@ export interface CursorEvents {
   failed(error?: TigerChatError): void;
 }
 
+/** What the edge leaves out of a stream. */
+export interface Filter {
+  thread: string | undefined;
+  /** Set if the stream has summaries. Those to come cover every entry after this one. */
+  summarized: bigint | undefined;
+}
+
 /** The entry that an erasure names. */
 export function erasedSeq(event: RoomEvent): U64 | undefined {
   return event.kind === Kind.erasure ? (event.body as { erased?: U64 } | undefined)?.erased : undefined;
@@ -23,10 +30,13 @@ export class Cursor {
   readonly options: SubscribeOptions;
   readonly events: CursorEvents;
   readonly thread?: string;
+  readonly takesSummaries: boolean;
   /** The last entry that was forwarded or filtered out. */
   seq?: bigint;
   epoch?: string;
   cluster?: string;
+  /** The number of entries up to `seq` whose summary is still due. */
+  uncounted = 0;
   #chain?: string;
   /** The last expired entry of a room whose epoch is unknown. The room may be replaced before the edge accepts this position. */
   #skipTo?: bigint;
@@ -40,6 +50,13 @@ export class Cursor {
     this.epoch = since?.epoch?.toString();
     this.cluster = since?.cluster;
     this.#chain = since?.chain;
+    this.takesSummaries = options.reactions === "counts";
+    if (this.takesSummaries) this.uncounted = Math.min(since?.uncounted ?? 0, Number(this.seq ?? 0));
+  }
+
+  /** The entry after which it needs summaries. It must have a position. */
+  get counted(): bigint {
+    return this.#skipTo ?? this.seq! - BigInt(this.uncounted);
   }
 
   /** The members of `subscribe` that name this position. */
@@ -59,14 +76,29 @@ export class Cursor {
     if (this.#skipTo !== undefined) this.#jump("retention", this.#skipTo + 1n);
   }
 
-  /** With `isFiltered`, the edge sends only this cursor's thread. */
-  onEvent(event: RoomEvent, seq: bigint, isFiltered: boolean): void {
-    if (seq <= this.seq!) return;
-    this.#moveTo(seq, event.chain);
-    if (isFiltered || this.#follows(event)) this.events.update({ type: "event", event });
+  /** Reports all totals as stale if the stream will not bring a summary that is due. */
+  onJoined({ summarized }: Filter): void {
+    if (this.uncounted === 0 || (summarized !== undefined && summarized <= this.counted)) return;
+    const seq = String(this.seq);
+    this.onSummary({ seq, counted: seq, messages: [], members_changed: true, stale: seq });
   }
 
-  onLive(head: bigint): void {
+  onEvent(event: RoomEvent, seq: bigint, filter: Filter): void {
+    if (seq <= this.seq!) return;
+    const isCounted = seq === this.counted + 1n && event.kind !== Kind.reaction;
+    if (filter.summarized !== undefined && !isCounted) this.#leaveOut(seq);
+    this.#moveTo(seq, event.chain);
+    if (filter.thread !== undefined || this.#follows(event)) this.events.update({ type: "event", event });
+  }
+
+  onSummary(summary: Summary): void {
+    this.#leaveOut(BigInt(summary.seq));
+    this.uncounted = Math.min(this.uncounted, Number(this.seq! - BigInt(summary.counted)));
+    this.events.update({ type: "summary", ...summary, seq: String(this.seq), counted: String(this.counted) });
+  }
+
+  onLive(head: bigint, filter: Filter): void {
+    if (filter.summarized !== undefined) this.#leaveOut(head);
     if (head > this.seq!) this.#moveTo(head);
     this.events.update({ type: "live" });
   }
@@ -110,7 +142,15 @@ export class Cursor {
 
   #jump(reason: "retention" | "retracted", first: bigint): void {
     this.#moveTo(first - 1n);
+    this.uncounted = reason === "retention" ? 0 : Math.min(this.uncounted, Number(this.seq));
     this.events.update({ type: "discontinuity", reason, first: String(first) });
+  }
+
+  /** Moves past entries that a later summary covers. */
+  #leaveOut(seq: bigint): void {
+    if (seq <= this.seq!) return;
+    this.uncounted += Number(seq - this.seq!);
+    this.#moveTo(seq);
   }
 
   #moveTo(seq: bigint, chain?: string): void {

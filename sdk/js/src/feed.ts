@@ -3,27 +3,46 @@
 // Invariant: the stream is never ahead of a cursor that reads it. For a cursor that cannot join, the feed subscribes again:
 // at that cursor's position, so that the edge checks it, and then if necessary at the lowest of all.
 import type { Connection } from "./connection.js";
-import type { Cursor } from "./cursor.js";
-import { isTemporary, ServerError, TigerChatError } from "./errors.js";
+import type { Cursor, Filter } from "./cursor.js";
+import { isError, isTemporary, ServerError, TigerChatError } from "./errors.js";
 import type { Link } from "./link.js";
 import { PresenceList } from "./presence.js";
-import type { Push, RoomEvent, U64 } from "./protocol.js";
+import type { Push, RoomEvent, Summary, U64 } from "./protocol.js";
 import { retryDelay } from "./retry.js";
 
 /** A subscription that the edge has accepted. */
-interface Stream {
+interface Stream extends Filter {
   link: Link;
   epoch: U64;
   /** The last entry received, and the room's head at the start. */
   seq: bigint;
   head: bigint;
-  thread: string | undefined;
-  counts: boolean;
+  presence: "none" | "counts" | undefined;
   markers: true | undefined;
   live: boolean;
   tracksPresence: boolean;
   /** Without readers, the stream is abandoned and its pushes are ignored. */
   readers: Set<Cursor>;
+}
+
+const hasGaps = ({ thread, summarized }: Filter): boolean => thread !== undefined || summarized !== undefined;
+
+/** Whether the stream has everything that the cursor asks for. */
+function serves(stream: Stream, { thread, takesSummaries, options: { presence, markers } }: Cursor): boolean {
+  if ((stream.thread ?? thread) !== thread || (markers && !stream.markers)) return false;
+  if (presence && stream.presence && stream.presence !== presence) return false;
+  return takesSummaries || stream.summarized === undefined;
+}
+
+/** The least presence that serves all cursors. */
+function presenceFor(link: Link, cursors: Cursor[]): Stream["presence"] {
+  const wanted = cursors.map((cursor) => cursor.options.presence).filter(Boolean);
+  if (wanted.some((presence) => presence !== "counts")) return undefined;
+  return wanted.length > 0 || link.needsPresence ? "counts" : "none";
+}
+
+function refusesPresence(error: TigerChatError): boolean {
+  return isError(error, "malformed") && (error.details.member ?? "presence") === "presence";
 }
 
 export class Feed {
@@ -84,6 +103,7 @@ export class Feed {
     }
     if (stream.readers.size === 0) return;
     if (push.event) return this.#onEvent(stream, push.event);
+    if (push.summary) return this.#onSummary(stream, push.summary);
     if (stream.tracksPresence) this.presence.onPush(stream.link, push);
     if (push.signal) for (const cursor of stream.readers) cursor.events.update({ type: "signal", ...push.signal });
     if (push.marker) for (const cursor of stream.readers) if (cursor.options.markers) cursor.events.update({ type: "marker", ...push.marker });
@@ -94,18 +114,24 @@ export class Feed {
     const seq = BigInt(event.seq);
     if (event.epoch !== stream.epoch) return this.#restart();
     if (seq <= stream.seq) return;
-    if (seq !== stream.seq + 1n && stream.thread === undefined) return this.#restart();
+    if (seq !== stream.seq + 1n && !hasGaps(stream)) return this.#restart();
     stream.seq = seq;
-    for (const cursor of stream.readers) cursor.onEvent(event, seq, stream.thread !== undefined);
+    for (const cursor of stream.readers) cursor.onEvent(event, seq, stream);
+  }
+
+  #onSummary(stream: Stream, summary: Summary): void {
+    if (BigInt(summary.seq) > stream.seq) stream.seq = BigInt(summary.seq);
+    stream.summarized = stream.seq;
+    for (const cursor of stream.readers) cursor.onSummary(summary);
   }
 
   #onLive(stream: Stream, head: bigint): void {
     if (head > stream.seq) {
-      if (stream.thread === undefined) return this.#restart();
+      if (!hasGaps(stream)) return this.#restart();
       stream.seq = head;
     }
     stream.live = true;
-    for (const cursor of stream.readers) cursor.onLive(head);
+    for (const cursor of stream.readers) cursor.onLive(head, stream);
   }
 
   #leave(cursor: Cursor): void {
@@ -152,9 +178,9 @@ export class Feed {
   #join(stream: Stream, cursor: Cursor): boolean {
     const { link, epoch } = stream;
     const { cluster } = link.session!;
-    const { last, presence, markers } = cursor.options;
+    const { last, presence } = cursor.options;
     const head = stream.head > stream.seq ? stream.head : stream.seq;
-    if ((stream.thread ?? cursor.thread) !== cursor.thread || (stream.counts && presence === true) || (markers && !stream.markers)) return false;
+    if (!serves(stream, cursor)) return false;
     if (cursor.seq === undefined) {
       if (last) return false;
     } else if (cursor.epoch !== epoch || cursor.cluster !== cluster) {
@@ -166,7 +192,8 @@ export class Feed {
     stream.readers.add(cursor);
     this.#checked.set(cursor, link);
     cursor.attach(cluster, epoch, head);
-    if (stream.live) cursor.onLive(stream.seq);
+    cursor.onJoined(stream);
+    if (stream.live) cursor.onLive(stream.seq, stream);
     if (presence && stream.live) {
       if (!stream.tracksPresence) this.presence.onPush(link, { live: { seq: String(head) } });
       else if (!this.presence.isLoading) cursor.events.presenceChanged();
@@ -181,25 +208,31 @@ export class Feed {
     const lead = active.find((cursor) => this.#checked.get(cursor) !== link) ?? active[0]!;
     if (!recoveries && cluster !== (lead.cluster ?? cluster)) return lead.onRestored();
     const thread = lead.seq === undefined || active.every((cursor) => cursor.thread === lead.thread) ? lead.thread : undefined;
-    const wanted = active.map((cursor) => cursor.options.presence).filter(Boolean);
-    const tracksPresence = wanted.length > 0;
-    const counts = tracksPresence && !wanted.includes(true);
+    const presence = presenceFor(link, active);
+    const tracksPresence = active.some((cursor) => cursor.options.presence);
+    const reactions = active.every((cursor) => cursor.takesSummaries) ? "counts" : undefined;
+    const counted = reactions && lead.uncounted > 0 ? String(lead.counted) : undefined;
     // Without the feature, each cursor that wants markers is refused when it leads, and the others continue.
     const markers = (features?.includes("people") ? active : [lead]).some((cursor) => cursor.options.markers) || undefined;
-    const params = { room: this.#room, ...lead.start(link.session!), thread: thread && lead.options.thread, presence: counts ? "counts" : undefined, markers };
+    const params = { room: this.#room, ...lead.start(link.session!), thread: thread && lead.options.thread, presence, markers, reactions, counted };
+
     this.#busy = true;
-    link.send<{ epoch: U64; next: U64; head?: U64 }>("subscribe", params, (reply) => {
+    link.send<{ epoch: U64; next: U64; head?: U64; counted?: U64 }>("subscribe", params, (reply) => {
       if (reply instanceof TigerChatError) {
         this.#busy = false;
-        if (!isTemporary(reply)) return this.#onRefused(link, [lead], reply);
-        this.#wait(link, reply);
+        if (presence === "none" && refusesPresence(reply)) link.needsPresence = true;
+        else if (isTemporary(reply)) this.#wait(link, reply);
+        else return this.#onRefused(link, [lead], reply);
       } else {
         const { epoch, next, head = 0 } = reply;
         this.#failures = 0;
         this.#checked.set(lead, link);
         lead.attach(cluster, epoch, BigInt(next) - 1n);
+        // An earlier server ignores `reactions`, and sends every entry.
+        const summarized = reply.counted === undefined ? undefined : lead.counted;
+        lead.onJoined({ thread, summarized });
         const readers = new Set(this.#active().filter((cursor) => cursor === lead));
-        this.#stream = { link, epoch, seq: lead.seq!, head: BigInt(head), thread, counts, markers, live: false, tracksPresence, readers };
+        this.#stream = { link, epoch, seq: lead.seq!, head: BigInt(head), thread, summarized, presence, markers, live: false, tracksPresence, readers };
         this.#busy = false;
       }
       this.#reconcile();

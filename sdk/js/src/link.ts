@@ -71,6 +71,8 @@ interface Frame {
 export class Link {
   /** The reply to `connect`, once it has arrived. */
   session?: Session;
+  /** The edge has refused `presence: "none"`, as an earlier server does. */
+  needsPresence = false;
   readonly #url: string;
   readonly #socket: Socket;
   readonly #events: LinkEvents;
@@ -182,7 +184,7 @@ export class Link {
       if (!NOT_READS.has(command.method)) this.#reads--;
       this.#release();
     }
-    this.#events.frame(push?.event ?? result);
+    this.#events.frame(push?.event ?? push?.summary ?? push?.live ?? result);
     if (command) this.#answer(command, error ? new ServerError(error) : (result ?? {}));
     else if (push) this.#events.push(push);
     else if (error) this.#lastError = new ServerError(error);

@@ -488,10 +488,30 @@ export type Method = keyof Methods;
 export type Params<M extends Method> = Methods[M][0];
 export type Result<M extends Method> = Methods[M][1];
 
+/** The counts of a message's reactions after the entry `as_of`. They replace older counts. */
+export interface MessageTotals {
+  seq: U64;
+  as_of: U64;
+  reactions: { emoji: string; count: number }[];
+}
+
+/** What a subscription with `reactions: "counts"` gets in place of other users' reactions and changes of other members. */
+export interface Summary {
+  /** The subscription's position. */
+  seq: U64;
+  /** Every entry up to this one has been delivered or summarized. */
+  counted: U64;
+  messages: MessageTotals[];
+  members_changed?: boolean;
+  /** Totals are missing for messages up to this one. Read those that you show again. */
+  stale?: U64;
+}
+
 export interface Push {
   room?: string;
   event?: RoomEvent;
-  live?: { seq: U64 };
+  live?: { seq: U64 } & Partial<Op>;
+  summary?: Summary & Partial<Op>;
   resync?: { code: number; name: string; first?: U64 };
   presence?: { user: string; present: boolean };
   presence_count?: { users: number; counts_only: boolean };

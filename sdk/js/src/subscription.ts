@@ -4,7 +4,7 @@ import { Cursor } from "./cursor.js";
 import type { Epochs } from "./epochs.js";
 import type { TigerChatError } from "./errors.js";
 import type { Feed } from "./feed.js";
-import type { RoomEvent } from "./protocol.js";
+import type { U64 } from "./protocol.js";
 import type { Position, SubscribeOptions, Update } from "./updates.js";
 
 /** With this many updates untaken, the subscription pauses. It resumes when a quarter is left. */
@@ -22,7 +22,7 @@ type Queued = Update | "presence" | { type: "recovered"; cluster: string };
  */
 export interface Subscription extends AsyncIterable<Update> {
   readonly room: string;
-  /** The position of the last entry that the loop has received, or else where the subscription started. */
+  /** The position of the last entry or summary that the loop has received, or else where the subscription started. */
   readonly position: Position;
   /** Unsubscribes, and ends the loop without an error. */
   close(): void;
@@ -37,6 +37,8 @@ export class RoomSubscription implements Subscription {
   readonly #cursor: Cursor;
   readonly #stopListening: () => void;
   readonly #tenant: number | undefined;
+  /** The cursor's `uncounted` after each queued update, unless it is zero. */
+  readonly #uncounted = new WeakMap<Update, number>();
   #queue: Queued[] = [];
   #hasPresence = false;
   #end?: { error: TigerChatError | undefined };
@@ -54,7 +56,10 @@ export class RoomSubscription implements Subscription {
     this.#feed = feed;
     let isFirst = true;
     this.#cursor = new Cursor(options, {
-      update: (update) => this.#push(update),
+      update: (update) => {
+        if (this.#cursor.uncounted > 0) this.#uncounted.set(update, this.#cursor.uncounted);
+        this.#push(update);
+      },
       presenceChanged: () => {
         if (!this.#hasPresence) this.#push("presence");
         this.#hasPresence = true;
@@ -97,10 +102,9 @@ export class RoomSubscription implements Subscription {
         } else if (next?.type === "recovered") {
           this.position = { ...this.position, cluster: next.cluster };
         } else if (next) {
-          if (next.type === "event") await this.#advance(next.event);
-          if (next.type === "discontinuity" && "first" in next) {
-            this.position = { ...this.position, seq: String(BigInt(next.first) - 1n), chain: undefined };
-          }
+          if (next.type === "event") await this.#advance(next);
+          if (next.type === "summary") this.#moveTo(next, next.seq, next.seq === this.position.seq ? this.position.chain : undefined);
+          if (next.type === "discontinuity" && "first" in next) this.#moveTo(next, String(BigInt(next.first) - 1n));
           yield next;
         } else if (this.#end) {
           if (this.#end.error) throw this.#end.error;
@@ -114,9 +118,16 @@ export class RoomSubscription implements Subscription {
     }
   }
 
-  async #advance(event: RoomEvent): Promise<void> {
+  async #advance(update: Update & { type: "event" }): Promise<void> {
+    const { event } = update;
     if (this.#tenant !== undefined) await verifyEvent(this.#tenant, this.room, event, this.position.chain);
-    this.position = { seq: event.seq, epoch: event.epoch, chain: event.chain, cluster: this.position.cluster };
+    this.#moveTo(update, event.seq, event.chain);
+  }
+
+  #moveTo(update: Update, seq: U64, chain?: string): void {
+    const { epoch, cluster } = this.position;
+    const uncounted = this.#uncounted.get(update);
+    this.position = { seq, epoch, chain, cluster, ...(uncounted && { uncounted }) };
   }
 
   #push(update: Queued): void {

@@ -1,5 +1,5 @@
 import type { Presence } from "./presence.js";
-import type { Json, RoomEvent, U64, U64Like } from "./protocol.js";
+import type { Json, RoomEvent, Summary, U64, U64Like } from "./protocol.js";
 
 /** A place in a room. Store it as JSON, and pass it as `since` to resume in a later run. */
 export interface Position {
@@ -9,6 +9,8 @@ export interface Position {
   chain?: string;
   /** Lets a restored or recovered cluster be recognized. */
   cluster?: string;
+  /** With `reactions: "counts"`, the number of entries up to `seq` whose summary is still due. */
+  uncounted?: number;
 }
 
 export interface SubscribeOptions {
@@ -18,8 +20,13 @@ export interface SubscribeOptions {
   last?: number;
   /** Follow only the replies to this message, and later edits, reactions and erasures. These cannot be verified. */
   thread?: U64Like;
-  /** Report who is present. With "counts", a large room reports only how many. */
-  presence?: boolean | "counts";
+  /** Report who is present. With "counts", a large room reports only how many. The default is "none". */
+  presence?: boolean | "counts" | "none";
+  /**
+   * With "counts", summaries may replace other users' reactions and changes of other members. Those entries still arrive
+   * with `verify`, from an earlier server, and if another subscription to the room needs them.
+   */
+  reactions?: "entries" | "counts";
   /** Report other members' read markers as they move. Without the feature "people", the subscription fails with `unsupported`. */
   markers?: boolean;
   /** Closes the subscription. Before it has started, `subscribe` rejects with the signal's reason. */
@@ -41,6 +48,7 @@ export type Update =
   /** The subscription has caught up: at first, and after each resume. */
   | { type: "live" }
   | ({ type: "discontinuity" } & Discontinuity)
+  | ({ type: "summary" } & Summary)
   | ({ type: "presence" } & Presence)
   | { type: "marker"; user: string; seq: U64 }
   | { type: "signal"; user: string; body: Json };

@@ -131,3 +131,19 @@ for (const [from, to] of [["Hello", "Hellp"], ["1e2", "100"], ['"author":"', '"a
     await assert.rejects(verify(t, chain.frames.map((frame) => frame.replace(from, to))), { reason: "chain_mismatch" });
   });
 }
+
+test("a stored position keeps the summary that is due", async (t) => {
+  const { client, connect } = setUp(t);
+  const socket = await connect();
+  const subscribing = client.subscribe("r", { reactions: "counts", since: { seq: "5", epoch: "1", uncounted: 2 } });
+  const command = socket.take("subscribe");
+  assert.deepEqual(command.params, { room: "r", since: { seq: "5", epoch: "1" }, presence: "none", reactions: "counts", counted: "3" });
+  await command.reply({ epoch: "1", next: "6", counted: "3" });
+
+  const subscription = await subscribing;
+  consume(subscription);
+  await socket.event(8);
+  assert.equal(subscription.position.uncounted, 5);
+  await socket.push({ summary: { seq: "9", counted: "9", messages: [] } });
+  assert.deepEqual(subscription.position, { seq: "9", epoch: "1", cluster: "c1", chain: undefined });
+});

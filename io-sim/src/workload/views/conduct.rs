@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tigerchat_client_sim::ErrorCode;
 use tigerchat_core::types::Instant;
 
-use super::proxy::{Command, code_of};
+use super::proxy::{Command, PUSHES_WITH_OP, code_of};
 use super::turn::{items, millis, number, text};
 
 /// A client moves on after this many consecutive errors about an unreachable shard.
@@ -129,7 +129,7 @@ impl Conduct {
         let push = &frame["push"];
         let error = &frame["error"];
         self.connection.owes_pong |= *frame == json!({});
-        self.raise_floor(&push["event"]);
+        PUSHES_WITH_OP.iter().for_each(|name| self.raise_floor(&push[name]));
         for result in frame.as_object().into_iter().flat_map(|fields| fields.values()) {
             items(&result["ops"]).iter().chain([result]).for_each(|at| self.raise_floor(at));
         }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use tigerchat_client_sim::ErrorCode;
 
-use super::proxy::{Command, error};
+use super::proxy::{Command, PUSHES_WITH_OP, error};
 use super::turn::{Turn, number, text};
 use crate::world::SHARD;
 
@@ -81,7 +81,8 @@ impl Forks {
             return;
         }
 
-        self.floor = self.floor.max(number(&frame["push"]["event"]["op"]));
+        self.floor =
+            PUSHES_WITH_OP.iter().map(|name| number(&frame["push"][name]["op"])).fold(self.floor, u64::max);
         let Some(loss) = self.doomed.as_mut().filter(|_| frame["push"]["event"].is_object()) else { return };
         let room = text(&frame["push"]["room"]).to_owned();
         let entry = &frame["push"]["event"];

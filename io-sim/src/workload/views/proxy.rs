@@ -20,6 +20,8 @@ use crate::world::sockets::SocketInput;
 pub(super) const OWN_KEY: &str = "ffffffff";
 /// How a body begins that the proxy has changed.
 pub(super) const ALTERED: &str = "altered";
+/// The pushes that raise a floor.
+pub(super) const PUSHES_WITH_OP: [&str; 3] = ["event", "live", "summary"];
 /// The commands in a row that an edge without its shard refuses. A client must leave before the last.
 const OUTAGE_REFUSALS: u32 = 18;
 /// The limits of a strict edge.
@@ -97,8 +99,8 @@ struct Link {
     /// Whether the last `subscribe` for each room has asked for markers.
     markers: BTreeMap<String, bool>,
     has_people: bool,
-    /// The client cannot notice a missing entry of a thread.
-    has_thread: bool,
+    /// The client cannot notice a missing entry of a thread, or of a subscription with summaries.
+    has_gaps: bool,
     /// Nothing passes any more, not even the end of the connection.
     is_silent: bool,
     /// The number of further commands for which the shard is out of reach.
@@ -228,7 +230,8 @@ impl Proxy {
             self.keys.entry(key.into()).or_insert(KeyState::Forwarded);
         }
         if command.method == "subscribe" {
-            self.link.has_thread |= !command.params["thread"].is_null();
+            self.link.has_gaps |=
+                !command.params["thread"].is_null() || command.params["reactions"] == "counts";
             self.link.markers.insert(text(&command.params["room"]).into(), command.params["markers"] == true);
         }
         self.link.forwarded.insert(command.id, command);
@@ -367,7 +370,7 @@ impl Proxy {
     fn lose_last_entry(&mut self, room: &Value) -> bool {
         let is_entry = matches!(self.link.inputs.back(), Some(Input::Frame(_, last))
             if last["push"]["event"].is_object() && last["push"]["room"] == *room);
-        is_entry && !self.link.has_thread && self.link.inputs.pop_back().is_some()
+        is_entry && !self.link.has_gaps && self.link.inputs.pop_back().is_some()
     }
 
     /// Loses the entry before this one, changes its body, or repeats it.

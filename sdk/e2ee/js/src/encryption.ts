@@ -170,9 +170,11 @@ export class Encryption {
     return this.#store.texts(room, Number(from), Number(to)).catch(storeFailed);
   }
 
-  /** Like `client.subscribe`, with decrypted bodies and without handshakes. */
+  /** Like `client.subscribe`, with decrypted bodies and without handshakes. It always receives reactions as entries. */
   async subscribe(room: string, options?: SubscribeOptions): Promise<Subscription> {
-    const [port, texts, subscription] = [this.#port, this.#texts, await this.#client.subscribe(room, options)];
+    const port = this.#port;
+    const texts = this.#texts;
+    const subscription = await this.#client.subscribe(room, { ...options, reactions: "entries" });
     const stop = this.on("closed", () => subscription.close());
     return {
       room,

@@ -1,7 +1,7 @@
 // A timeline's message, and how entries change it.
 import { emojiKey } from "../emoji.js";
 import type { TigerChatError } from "../errors.js";
-import type { Json, Origin, RoomEvent, U64, Unreadable } from "../protocol.js";
+import type { Json, MessageTotals, Origin, RoomEvent, U64, Unreadable } from "../protocol.js";
 
 export interface Reaction {
   emoji: string;
@@ -54,9 +54,18 @@ export function toMessage(id: string, event: RoomEvent, blocked: ReadonlySet<str
 
 export function withReaction(reactions: readonly Reaction[], event: RoomEvent, user: string): Reaction[] {
   const { emoji, remove } = event.body as { emoji: string; remove?: boolean };
-  const old = reactions.find((reaction) => emojiKey(reaction.emoji) === emojiKey(emoji)) ?? { emoji, count: 0, own: false };
+  const old = findReaction(reactions, emoji) ?? { emoji, count: 0, own: false };
   const next = { emoji: old.emoji, count: old.count + (remove ? -1 : 1), own: event.author === user ? !remove : old.own };
   return ranked([...reactions, next].filter((reaction) => reaction !== old && reaction.count > 0));
+}
+
+/** Totals are the same for all users, so `own` stays as it was. */
+export function withTotals(reactions: readonly Reaction[], totals: MessageTotals): Reaction[] {
+  return ranked(totals.reactions.map(({ emoji, count }) => ({ emoji, count, own: findReaction(reactions, emoji)?.own ?? false })));
+}
+
+export function findReaction(reactions: readonly Reaction[], emoji: string): Reaction | undefined {
+  return reactions.find((reaction) => emojiKey(reaction.emoji) === emojiKey(emoji));
 }
 
 function ranked(reactions: Reaction[]): Reaction[] {

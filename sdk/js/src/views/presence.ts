@@ -21,7 +21,7 @@ export class PresenceView extends View<Presence> {
   }
 
   protected async follow(signal: AbortSignal): Promise<void> {
-    for await (const update of await this.client.subscribe(this.#room, { presence: "counts", signal })) {
+    for await (const update of await this.client.subscribe(this.#room, { presence: "counts", reactions: "counts", signal })) {
       if (update.type !== "presence") continue;
       this.#presence = { count: update.count, users: update.users };
       this.ready();

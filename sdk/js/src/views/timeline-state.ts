@@ -2,13 +2,13 @@
 //
 // Invariant: a row includes the effect of every entry up to its `asOf` or the last applied entry, whichever is later. So a
 // page must be at least as new as the last applied entry. The rows are a range of the merged order, which in a global room is
-// not that of their `seq`.
+// not that of their `seq`. Other users' reactions may be missing until their totals arrive.
 import { erasedSeq } from "../cursor.js";
 import type { TigerChatError } from "../errors.js";
 import type { OutboxChange } from "../outbox/outbox.js";
 import type { OutboxEntry } from "../outbox/store.js";
-import { type Committed, type HistoryPage, Kind, type RoomEvent, type U64 } from "../protocol.js";
-import { type Message, toMessage, withBody, withReaction } from "./message.js";
+import { type Committed, type HistoryPage, Kind, type MessageTotals, type RoomEvent, type U64 } from "../protocol.js";
+import { findReaction, type Message, toMessage, withBody, withReaction, withTotals } from "./message.js";
 
 /** History lists this many of a message's reactions. With a full list, the counts of others are unknown. */
 const REACTIONS_LISTED = 32;
@@ -136,6 +136,22 @@ export class TimelineState {
     else if (event.erased || (event.kind === Kind.reaction && message.reactions.length >= REACTIONS_LISTED)) return message.seq;
     else if (event.kind === Kind.edit) row.message = { ...message, ...withBody(event.body), edited: { seq: event.seq, time: event.time } };
     else if (event.kind === Kind.reaction) row.message = { ...message, reactions: withReaction(message.reactions, event, this.#user) };
+  }
+
+  /** Replaces a message's counts. Returns the message if it must be read again. */
+  applyTotals(totals: MessageTotals): U64 | undefined {
+    const row = this.#find(totals.seq);
+    if (!row || row.message.erased || Number(totals.as_of) <= row.asOf) return;
+
+    // A full list may have hidden a reaction of the user.
+    const { reactions } = row.message;
+    if (reactions.length >= REACTIONS_LISTED && !totals.reactions.every(({ emoji }) => findReaction(reactions, emoji))) return totals.seq;
+    row.message = { ...row.message, reactions: withTotals(reactions, totals) };
+  }
+
+  /** The lowest `seq` in the window that is above this one, or infinity. */
+  seqAfter(seq: number): number {
+    return this.#rows.reduce((lowest, row) => (row.seq > seq ? Math.min(lowest, row.seq) : lowest), Infinity);
   }
 
   /** Replaces the pending messages with those of the room's outbox. */

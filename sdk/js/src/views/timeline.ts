@@ -3,7 +3,7 @@ import type { Client } from "../client.js";
 import type { Connection } from "../connection.js";
 import { ClientError, isError, refusal } from "../errors.js";
 import type { OutboxEntry } from "../outbox/store.js";
-import type { HistoryOptions, HistoryPage, PublishOptions, SendOptions, U64, U64Like } from "../protocol.js";
+import type { HistoryOptions, HistoryPage, PublishOptions, SendOptions, Summary, U64, U64Like } from "../protocol.js";
 import type { Message } from "./message.js";
 import { type Side, TimelineState } from "./timeline-state.js";
 import { checkSizes, View } from "./view.js";
@@ -131,7 +131,7 @@ export class Timeline extends View<TimelineValue> {
     });
     let { link } = this.#connection;
     // A thread follows the whole room too, because the edge's filter omits replies to its replies.
-    const subscription = await this.client.subscribe(this.room, { since, signal });
+    const subscription = await this.client.subscribe(this.room, { since, reactions: "counts", signal });
     this.ready();
     for await (const update of subscription) {
       // A recovery can also retract a message that was acknowledged, but whose entry has not arrived.
@@ -139,6 +139,7 @@ export class Timeline extends View<TimelineValue> {
       // After a deletion or a restore, the loop throws.
       if (update.type === "discontinuity" && "first" in update) return;
       if (update.type === "event") await this.#inTurn(signal, () => this.#repair(signal, this.#state.apply(update.event)));
+      if (update.type === "summary") await this.#inTurn(signal, () => this.#applySummary(signal, update));
       if (update.type === "live") this.caughtUp();
       if (update.type === "live" && link !== this.#connection.link) {
         link = this.#connection.link;
@@ -209,6 +210,17 @@ export class Timeline extends View<TimelineValue> {
       const page = await this.#page(signal, {});
       if (side === "newer") return this.#state.reset(page);
       this.#state.expire(page.first, true);
+    }
+  }
+
+  async #applySummary(signal: AbortSignal, { messages, stale = "0" }: Summary): Promise<void> {
+    for (const totals of messages) await this.#repair(signal, this.#state.applyTotals(totals));
+
+    // Starting again would lose the pages that the user has scrolled to.
+    for (let seq = this.#state.seqAfter(0); seq <= Number(stale); ) {
+      const page = await this.#read(signal, { from: String(seq), limit: this.#pageSize, current: true });
+      this.#state.refresh(page);
+      seq = this.#state.seqAfter(Number(page.to ?? seq));
     }
   }
 

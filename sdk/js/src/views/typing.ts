@@ -38,7 +38,7 @@ export class Typing extends View<{ users: readonly string[] }> {
   }
 
   protected async follow(signal: AbortSignal): Promise<void> {
-    const subscription = await this.client.subscribe(this.#room, { signal });
+    const subscription = await this.client.subscribe(this.#room, { reactions: "counts", signal });
     this.ready();
     for await (const update of subscription) {
       if (update.type === "live") this.caughtUp();

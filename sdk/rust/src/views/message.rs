@@ -154,6 +154,22 @@ impl Message {
         true
     }
 
+    /// Replaces the counts of its reactions. Returns false if the message must be read again.
+    pub(super) fn set_totals(&mut self, mut totals: Vec<Reaction>) -> bool {
+        for total in &mut totals {
+            match self.reactions.iter().find(|it| essence(&it.emoji).eq(essence(&total.emoji))) {
+                Some(known) => total.own = known.own,
+                // A full list may have hidden a reaction of the user.
+                None if self.reactions.len() >= REACTIONS_LISTED => return false,
+                None => {}
+            }
+        }
+
+        rank(&mut totals);
+        self.reactions = totals;
+        true
+    }
+
     fn react(&mut self, body: &Json, is_own: bool) -> bool {
         #[derive(Deserialize)]
         struct Change {

@@ -14,7 +14,7 @@ use super::view::{View, ViewStatus, failure_of};
 use crate::shared::Blocked;
 use crate::{
     Client, Commands, Discontinuity, Entry, ErrorCode, Failure, HistoryQuery, Page, Pending, Position,
-    Result, Start, SubscribeOptions, Update, runtime,
+    Result, Start, SubscribeOptions, Summary, Update, runtime,
 };
 
 #[derive(Debug)]
@@ -45,7 +45,8 @@ impl Reader {
         let mut connections = self.view.lock().connections;
         // A thread follows the whole room too, because the edge's filter omits replies to its replies.
         let mut options = SubscribeOptions::from(Start::After(self.load_newest(blocked).await?));
-        options.presence_counts = true;
+        options.presence_none = true;
+        options.reaction_counts = true;
         let mut subscription = self.client.subscribe(&self.room, options).await?;
         while let Some(update) = subscription.next().await {
             match update? {
@@ -57,6 +58,7 @@ impl Reader {
                 Update::Discontinuity(Discontinuity::Retention { .. }) => break,
                 Update::Discontinuity(_) => return replaced(),
                 Update::Entry(entry) => self.apply(entry).await?,
+                Update::Summary(summary) => self.apply_summary(summary).await?,
                 Update::Live => {
                     self.view.caught_up();
                     let before = std::mem::replace(&mut connections, self.view.lock().connections);
@@ -104,9 +106,37 @@ impl Reader {
             None => None,
         };
         match seq.filter(|seq| self.view.lock().index_of(*seq).is_some()) {
-            Some(seq) => self.read(only(seq).current(), TimelineState::refresh).await,
+            Some(seq) => self.refresh(seq, 1).await.map(drop),
             None => Ok(()),
         }
+    }
+
+    async fn apply_summary(&self, summary: Summary) -> Result<()> {
+        let _turn = self.turn.lock().await;
+        for totals in summary.messages {
+            if let Some(seq) = self.view.change(|state| state.apply_totals(totals)) {
+                self.refresh(seq, 1).await?;
+            }
+        }
+
+        // Starting again would lose the pages that the user has scrolled to.
+        let Some(stale) = summary.stale else { return Ok(()) };
+        let next_stale = |after| self.view.lock().seq_after(after).filter(|seq| *seq <= stale);
+        let mut refreshed = 0;
+        while let Some(seq) = next_stale(refreshed) {
+            refreshed = self.refresh(seq, self.page_size).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads messages of the window again, and returns the last position that the page covers.
+    async fn refresh(&self, from: u64, limit: u32) -> Result<u64> {
+        let apply = |state: &mut TimelineState, page: Page| {
+            let to = page.to.unwrap_or(from);
+            state.refresh(page);
+            to
+        };
+        self.read(HistoryQuery::default().from(from).limit(limit).current(), apply).await
     }
 
     /// It has a task of its own, so that an application that does not await it cannot hold the turn.

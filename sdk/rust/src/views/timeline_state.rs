@@ -2,7 +2,7 @@
 //!
 //! Invariant: a row includes the effect of every entry up to its `as_of` or the last applied entry, whichever is
 //! later. So a page must be at least as new as the last applied entry. The rows are a range of the merged order, which
-//! in a global room is not that of their `seq`.
+//! in a global room is not that of their `seq`. Other users' reactions may be missing until their totals arrive.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tigerchat_protocol::client::{Output, json};
 use super::message::{Delivery, Message, MessageId};
 use super::view::{Effect, Model, ViewStatus};
 use crate::shared::Event;
-use crate::{Entry, EntryKind, Failure, Json, Page, QueuedWrite, Receipt, State, Ticket};
+use crate::{Entry, EntryKind, Failure, Json, MessageTotals, Page, QueuedWrite, Receipt, State, Ticket};
 
 const FAILED_MAX: usize = 100;
 
@@ -199,6 +199,11 @@ impl TimelineState {
         self.rows.iter().map(|row| row.seq).max()
     }
 
+    /// The lowest `seq` in the window that is above this one.
+    pub(super) fn seq_after(&self, after: u64) -> Option<u64> {
+        self.rows.iter().map(|row| row.seq).filter(|seq| *seq > after).min()
+    }
+
     pub(super) fn is_global(&self) -> bool {
         self.rows.front().is_some_and(|row| row.message.origin.is_some())
     }
@@ -280,6 +285,16 @@ impl TimelineState {
         let row = &mut self.rows[at];
         let is_current = entry.seq <= row.as_of || Arc::make_mut(&mut row.message).apply(entry, &self.user);
         (!is_current).then_some(Stale::Message(row.seq))
+    }
+
+    /// Replaces a message's counts. Returns the message if it must be read again.
+    pub(super) fn apply_totals(&mut self, totals: MessageTotals) -> Option<u64> {
+        let at = self.index_of(totals.seq)?;
+        let row = &mut self.rows[at];
+        if totals.as_of <= row.as_of || row.message.body.is_none() {
+            return None;
+        }
+        (!Arc::make_mut(&mut row.message).set_totals(totals.reactions)).then_some(row.seq)
     }
 
     /// Notes a write of the outbox, or its key. Returns whether that adds a message.

@@ -52,6 +52,8 @@ pub(super) struct Context {
     /// The edge has listed the feature `global`.
     pub(super) has_global: bool,
     pub(super) has_encryption: bool,
+    /// The edge has refused `"presence":"none"`, as an earlier server does.
+    pub(super) needs_presence: bool,
     pub(super) epochs: Epochs,
     /// The newest entry of each room that the application can know of.
     pub(super) heads: Recent,
@@ -82,6 +84,7 @@ impl Context {
             has_people: false,
             has_global: false,
             has_encryption: false,
+            needs_presence: false,
             epochs: Epochs::default(),
             heads: Recent::default(),
             floors: BTreeMap::new(),

@@ -1,6 +1,7 @@
 //! A subscriber's position in a room.
 //!
-//! Invariant: the position advances only by the next entry, or together with a reported discontinuity (I56).
+//! Invariant: the position advances only by the next entry that was asked for, or together with a reported
+//! discontinuity (I56). Entries that are left out for a summary stay uncounted until it arrives.
 
 use alloc::format;
 use alloc::string::String;
@@ -12,6 +13,7 @@ use super::failure::{Failure, ServerError};
 use super::frames::Subscribed;
 use super::json::{Hex, quoted};
 use super::output::{Discontinuity, Output, Ticket, Update};
+use super::summary::Summary;
 use crate::errors::ErrorCode;
 
 /// Where a subscription begins.
@@ -39,6 +41,14 @@ pub struct SubscribeOptions {
     pub presence_counts: bool,
     /// Reports other members' read markers as [`Update::Marker`]. It needs the feature `people`.
     pub markers: bool,
+    /// Reports nothing about presence, whatever the other options say. The user is still present.
+    pub presence_none: bool,
+    /// Lets [`Update::Summary`] replace other users' reactions and changes of other members. Those entries still
+    /// arrive if chains are verified, from an earlier server, and if another subscription to the room needs them.
+    pub reaction_counts: bool,
+    /// To resume `reaction_counts` with [`Start::After`]: the last [`Summary::counted`], or else the `seq` after which the
+    /// first subscription began. By default, no summary is due for the entries up to the start.
+    pub counted: Option<u64>,
 }
 
 impl From<Start> for SubscribeOptions {
@@ -53,6 +63,10 @@ pub(super) struct Stream {
     pub(super) thread: Option<u64>,
     pub(super) counts: bool,
     pub(super) markers: bool,
+    pub(super) omits_presence: bool,
+    pub(super) has_summaries: bool,
+    /// The summaries to come cover every entry after this one.
+    pub(super) summarized: u64,
     pub(super) epoch: u64,
     /// The last entry received.
     pub(super) seq: u64,
@@ -65,6 +79,12 @@ pub(super) struct Stream {
     pub(super) crowd: Option<u64>,
 }
 
+impl Stream {
+    fn has_gaps(&self) -> bool {
+        self.thread.is_some() || self.has_summaries
+    }
+}
+
 /// The application's side of a subscription.
 #[derive(Debug)]
 pub(super) struct Cursor {
@@ -72,6 +92,8 @@ pub(super) struct Cursor {
     pub(super) options: SubscribeOptions,
     /// `None` until the edge has named the start.
     position: Option<Position>,
+    /// While it is below the position, a summary is due for the entries after it.
+    counted: Option<u64>,
     /// The cluster id under which an edge last accepted the position.
     accepted_in: Option<String>,
     /// The oldest retained entry, if that is known to be beyond the position.
@@ -89,11 +111,17 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    pub(super) fn new(ticket: Ticket, options: SubscribeOptions) -> Self {
+    pub(super) fn new(ticket: Ticket, mut options: SubscribeOptions) -> Self {
+        options.presence_counts |= options.presence_none;
+        options.list_presence &= !options.presence_none;
+
         Self {
             ticket,
             options,
             position: if let Start::After(position) = options.start { Some(position) } else { None },
+            counted: options
+                .counted
+                .filter(|_| options.reaction_counts && matches!(options.start, Start::After(_))),
             accepted_in: None,
             skip_to: 0,
             is_restored: false,
@@ -117,6 +145,16 @@ impl Cursor {
         self.position.map(|position| position.seq)
     }
 
+    /// The chain covers every entry, so a client that verifies it takes no summaries.
+    pub(super) fn takes_summaries(&self, cx: &Context) -> bool {
+        self.options.reaction_counts && cx.config.verify_chain.is_none()
+    }
+
+    /// The entry after which a summary is due, if one is.
+    fn due_after(&self) -> Option<u64> {
+        self.counted.filter(|counted| Some(*counted) < self.seq())
+    }
+
     pub(super) fn params(&self, cx: &Context, room: &str, stream: &Stream) -> String {
         let mut params = format!(r#"{{"room":{}"#, quoted(room));
         if let Some(position @ Position { epoch, seq, .. }) = self.position {
@@ -128,7 +166,20 @@ impl Cursor {
         }
         params.extend(stream.thread.map(|thread| format!(r#","thread":"{thread}""#)));
         params += if stream.markers { r#","markers":true"# } else { "" };
-        params + if stream.counts { r#","presence":"counts"}"# } else { "}" }
+
+        if stream.has_summaries {
+            params += r#","reactions":"counts""#;
+            if let Some(counted) = self.due_after().filter(|_| self.skip_to == 0) {
+                params += &format!(r#","counted":"{counted}""#);
+            }
+        }
+
+        if stream.omits_presence {
+            params += r#","presence":"none""#;
+        } else if stream.counts {
+            params += r#","presence":"counts""#;
+        }
+        params + "}"
     }
 
     /// The members of `since` with which the edge checks a position that may be from before a recovery or a restore.
@@ -150,6 +201,7 @@ impl Cursor {
     }
 
     fn forget_position(&mut self) {
+        self.counted = None;
         (self.is_restored, self.skip_to) = (self.position.take().is_some() || self.is_restored, 0);
     }
 
@@ -166,14 +218,20 @@ impl Cursor {
         (stream.epoch, stream.head, stream.first) = (reply.epoch, reply.head, self.skip_to);
         self.attach(cx, reply);
         stream.seq = self.seq().unwrap_or(0);
+
+        stream.has_summaries = reply.counted.is_some();
+        stream.summarized = self.due_after().unwrap_or(stream.seq);
+        self.check_totals(cx, stream);
         Ok(())
     }
 
     /// Begins to read another cursor's stream, unless it would miss something or the edge must check its position.
     pub(super) fn join(&mut self, cx: &mut Context, stream: &Stream) -> bool {
-        let SubscribeOptions { start, thread, presence_counts, markers, .. } = self.options;
+        let SubscribeOptions { start, thread, presence_counts, presence_none, markers, .. } = self.options;
         if stream.thread.or(thread) != thread
             || (stream.counts && !presence_counts)
+            || (stream.omits_presence && !presence_none)
+            || (stream.has_summaries && !self.takes_summaries(cx))
             || (markers && !stream.markers)
         {
             return false;
@@ -193,8 +251,12 @@ impl Cursor {
             Some(_) => stream.seq,
         };
         self.skip_to = stream.first;
-        self.attach(cx, &Subscribed { epoch: stream.epoch, head, next: before.saturating_add(1) });
-        if let Some(users) = stream.crowd {
+        self.attach(
+            cx,
+            &Subscribed { epoch: stream.epoch, head, next: before.saturating_add(1), counted: None },
+        );
+        self.check_totals(cx, stream);
+        if let Some(users) = stream.crowd.filter(|_| !presence_none) {
             self.report(cx, Update::PresenceCount { users, counts_only: true });
         }
         if stream.is_live {
@@ -203,7 +265,7 @@ impl Cursor {
         true
     }
 
-    fn attach(&mut self, cx: &mut Context, &Subscribed { epoch, head, next }: &Subscribed) {
+    fn attach(&mut self, cx: &mut Context, &Subscribed { epoch, head, next, .. }: &Subscribed) {
         if core::mem::take(&mut self.is_restored) {
             self.report(cx, Update::Discontinuity(Discontinuity::Restored));
         }
@@ -212,11 +274,39 @@ impl Cursor {
         if core::mem::take(&mut self.skip_to) == next && before > position.seq {
             let lost = Discontinuity::Retention { from: position.seq + 1, to: before };
             self.report(cx, Update::Discontinuity(lost));
+            self.counted = None;
             position = Position { seq: before, ..Position::default() };
         }
         self.position = Some(Position { epoch: Some(epoch), ..position });
         (self.is_reading, self.is_checked, self.accepted_in) = (true, true, cx.cluster.current().cloned());
         self.report(cx, Update::Subscribed { epoch, next: position.seq.saturating_add(1), head });
+    }
+
+    /// Reports all totals as stale if the stream will not bring a summary that is due.
+    fn check_totals(&mut self, cx: &mut Context, stream: &Stream) {
+        // A retraction may have moved the position below it.
+        self.counted = self.due_after();
+        if self.counted.is_some_and(|counted| !stream.has_summaries || counted < stream.summarized) {
+            self.on_summary(cx, Summary::all_stale(self.seq().unwrap_or(0)));
+        }
+    }
+
+    /// Moves past entries that a later summary covers.
+    fn leave_out(&mut self, seq: u64) {
+        if let Some(last) = self.position.as_mut().filter(|last| last.seq < seq) {
+            self.counted.get_or_insert(last.seq);
+            last.seq = seq;
+            last.chain = None;
+        }
+    }
+
+    pub(super) fn on_summary(&mut self, cx: &mut Context, mut summary: Summary) {
+        self.leave_out(summary.seq);
+        summary.seq = self.seq().unwrap_or(summary.seq);
+        summary.counted = summary.counted.max(self.counted.unwrap_or(summary.seq));
+
+        self.counted = (summary.counted < summary.seq).then_some(summary.counted);
+        self.report(cx, Update::Summary(summary));
     }
 
     fn on_deleted(&self, cx: &mut Context) -> Failure {
@@ -273,7 +363,7 @@ impl Cursor {
             return Ok(true);
         }
         let is_next = entry.seq == last.seq + 1;
-        if !is_next && stream.thread.is_none() {
+        if !is_next && !stream.has_gaps() {
             return Ok(false);
         }
         let previous = if last.seq == 0 { Some([0; 32]) } else { last.chain };
@@ -281,6 +371,9 @@ impl Cursor {
             && !verify_chain(tenant, room, &previous, &entry)
         {
             return Err(Failure::ChainBroken { seq: entry.seq });
+        }
+        if stream.has_summaries && (!is_next || entry.kind == EntryKind::Reaction) {
+            self.leave_out(entry.seq);
         }
         self.position = Some(entry.position());
         if stream.thread.is_some() || self.follows(&entry) {
@@ -299,7 +392,9 @@ impl Cursor {
 
     /// Returns false if entries are missing up to `seq`.
     pub(super) fn on_live(&mut self, cx: &mut Context, stream: &Stream, seq: u64) -> bool {
-        if let Some(last) = self.position.as_mut().filter(|last| last.seq < seq) {
+        if stream.has_summaries {
+            self.leave_out(seq);
+        } else if let Some(last) = self.position.as_mut().filter(|last| last.seq < seq) {
             if stream.thread.is_none() {
                 return false;
             }

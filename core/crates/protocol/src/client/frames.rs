@@ -11,6 +11,7 @@ use serde_json::value::RawValue;
 use super::entry::Entry;
 use super::failure::ServerError;
 use super::json::{self, Json, Text};
+use super::summary::Summary;
 use crate::errors::ErrorCode;
 
 /// The result of a command, or its error.
@@ -66,6 +67,7 @@ pub(super) struct Push<'a> {
     pub(super) room: Option<Text<'a>>,
     pub(super) event: Option<Entry>,
     pub(super) live: Option<Live>,
+    pub(super) summary: Option<Summary>,
     pub(super) resync: Option<Resync>,
     pub(super) presence: Option<PresenceChange>,
     pub(super) presence_count: Option<PresenceCount>,
@@ -79,6 +81,11 @@ pub(super) struct Push<'a> {
 
 #[derive(Deserialize)]
 pub(super) struct Live {
+    /// Zero unless the subscription has summaries.
+    #[serde(default, deserialize_with = "json::number")]
+    pub(super) op: u64,
+    #[serde(default)]
+    pub(super) shard: u32,
     #[serde(deserialize_with = "json::number")]
     pub(super) seq: u64,
 }
@@ -196,6 +203,8 @@ pub(super) struct Subscribed {
     pub(super) head: u64,
     #[serde(deserialize_with = "json::number")]
     pub(super) next: u64,
+    /// Present if the subscription has summaries. An earlier server sends every entry.
+    pub(super) counted: Option<IgnoredAny>,
 }
 
 /// Where a write was stored.

@@ -21,6 +21,7 @@ mod output;
 mod roster;
 mod session;
 mod subscription;
+mod summary;
 #[cfg(test)]
 mod tests;
 
@@ -36,3 +37,4 @@ pub use self::json::Json;
 pub use self::outbox::is_keyed;
 pub use self::output::{Cause, Connected, Discontinuity, Notice, Output, QueuedWrite, State, Ticket, Update};
 pub use self::session::Session;
+pub use self::summary::{MessageTotals, Summary};

@@ -11,6 +11,7 @@ use super::entry::Entry;
 use super::failure::{Failure, ServerError};
 use super::frames::{Limits, Membership, Receipt};
 use super::json::{self, Json};
+use super::summary::Summary;
 
 /// Identifies a write, a call or a subscription. Later ones have higher numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -159,6 +160,8 @@ pub enum Update {
     Signal { user: String, body: Json },
     /// Another member has read up to `seq`. It may repeat what is known.
     Marker { user: String, seq: u64 },
+    /// The totals of entries that were left out.
+    Summary(Summary),
 }
 
 /// A break in a room's history that resuming cannot hide.

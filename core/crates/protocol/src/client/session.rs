@@ -303,6 +303,12 @@ impl Session {
             cx.saw_commit(entry.time);
             cx.heads.raise(&room, entry.seq);
         }
+        if let Some(live) = &push.live {
+            cx.raise_floor(live.shard, live.op);
+        }
+        if let Some(summary) = &push.summary {
+            cx.raise_floor(summary.shard, summary.op);
+        }
         self.subscriptions.on_push(cx, &room, push);
         Ok(())
     }

@@ -88,6 +88,8 @@ impl Room {
             thread: thread.filter(|_| lead.seq().is_none() || active().all(|it| it.options.thread == thread)),
             counts: active().all(|cursor| cursor.options.presence_counts),
             markers: active().any(|cursor| cursor.options.markers),
+            omits_presence: !cx.needs_presence && active().all(|cursor| cursor.options.presence_none),
+            has_summaries: active().all(|cursor| cursor.takes_summaries(cx)),
             ..Stream::default()
         };
         Some((lead.ticket, lead.params(cx, name, &self.stream)))
@@ -154,6 +156,7 @@ impl Room {
         for cursor in self.cursors.iter().filter(|cursor| cursor.is_reading) {
             match update {
                 Update::Present(_) if !cursor.options.list_presence => {}
+                Update::Presence { .. } | Update::PresenceCount { .. } if cursor.options.presence_none => {}
                 Update::Marker { .. } if !cursor.options.markers => {}
                 _ => cursor.report(cx, update.clone()),
             }
@@ -193,6 +196,9 @@ impl Room {
                 });
                 self.admit(cx);
             }
+            (Command::Subscribe(_), Err(error)) if self.stream.omits_presence && refuses_presence(&error) => {
+                cx.needs_presence = true;
+            }
             (Command::Subscribe(ticket), Err(error)) => {
                 if self.cursors.iter().any(leads) {
                     self.on_error(cx, &error, Some(ticket));
@@ -231,6 +237,12 @@ impl Room {
                 is_continuous &= cursor.on_live(cx, &self.stream, live.seq);
             }
             self.list_presence();
+        } else if let Some(summary) = push.summary {
+            self.stream.seq = self.stream.seq.max(summary.seq);
+            self.stream.summarized = self.stream.seq;
+            for cursor in self.cursors.iter_mut().filter(|cursor| cursor.is_reading) {
+                cursor.on_summary(cx, summary.clone());
+            }
         } else if let Some(error) = push.resync {
             let error = error.into();
             cx.epochs.on_error(name, &Target::default(), &error);
@@ -254,6 +266,11 @@ impl Room {
             self.postpone(cx, &ServerError::default());
         }
     }
+}
+
+fn refuses_presence(error: &ServerError) -> bool {
+    error.kind() == Some(ErrorCode::Malformed)
+        && error.member.as_deref().is_none_or(|name| name == "presence")
 }
 
 #[derive(Debug, Default)]

@@ -271,3 +271,48 @@ fn the_subscriptions_of_a_room_skip_expired_entries_together() {
     assert_eq!(client.updates()[1..], ["Retention { from: 6, to: 11 }", "from 12"].repeat(2));
     assert!(client.sent.is_empty());
 }
+
+#[test]
+fn a_summary_is_due_across_reconnects_until_it_arrives() {
+    let mut client = Harness::connected(Config::default());
+    client
+        .session
+        .subscribe("a", SubscribeOptions { reaction_counts: true, ..SubscribeOptions::default() })
+        .unwrap();
+    let subscribe = client.command("subscribe");
+    client.answer(&subscribe, json!({"epoch": 3, "head": 4, "next": 5, "counted": 4}));
+    [5, 9].into_iter().for_each(|seq| client.deliver(seq));
+    assert_eq!(client.updates(), ["from 5", "5", "9"]);
+
+    client.reconnect();
+    let subscribe = client.command("subscribe");
+    assert_eq!([&subscribe["since"]["seq"], &subscribe["counted"]], ["9", "5"]);
+    client.answer(&subscribe, json!({"epoch": 3, "head": 12, "next": 10, "counted": 5}));
+    client.push("summary", json!({"seq": 12, "counted": 12, "op": 112, "shard": 1}));
+
+    assert_eq!(client.reconnect()["floors"]["1"], "112");
+    let subscribe = client.command("subscribe");
+    assert_eq!(subscribe["since"]["seq"], "12");
+    assert!(subscribe["counted"].is_null());
+}
+
+#[test]
+fn an_earlier_server_is_asked_for_counts_of_presence_and_leaves_due_totals_stale() {
+    let mut client = Harness::connected(Config::default());
+    let start = Start::After(Position { epoch: Some(3), seq: 9, chain: None });
+    let options =
+        SubscribeOptions { presence_none: true, reaction_counts: true, counted: Some(5), ..start.into() };
+    client.session.subscribe("a", options).unwrap();
+    let subscribe = client.command("subscribe");
+    assert_eq!(subscribe["presence"], "none");
+    client.refuse(&subscribe, ErrorCode::Malformed, json!({"member": "presence"}));
+
+    let subscribe = client.command("subscribe");
+    assert_eq!(subscribe["presence"], "counts");
+    client.grant(&subscribe, 3, 10);
+    client.push("presence", json!({"user": "bob", "present": true}));
+    assert_eq!(
+        client.updates(),
+        ["from 10".to_string(), format!("{:?}", Update::Summary(Summary::all_stale(9)))]
+    );
+}
