@@ -2,7 +2,7 @@
 //! is shared and immutable. The last reader returns the buffer to its pool in O(1), from any
 //! thread.
 //!
-//! Invariant: a pool never grows. When a size class is exhausted, it returns `None`. A pool from
+//! Invariant: a pool never grows by itself. When a size class is exhausted, it returns `None`. A pool from
 //! [`Pool::new`] never allocates after construction, and one from [`Pool::lazy`] allocates on first
 //! use, up to the same limit. Every class is full again when the system is idle, which gives a leak
 //! check.
@@ -51,6 +51,8 @@ struct FreeList {
     fresh: ArrayQueue<Arc<Buffer>>,
     /// The number of buffers that a lazy pool has not allocated yet.
     unallocated: AtomicUsize,
+    /// The number of buffers that the class has gained since its creation.
+    added: AtomicUsize,
 }
 
 struct Buffer {
@@ -82,6 +84,14 @@ impl Pool {
         Self { free_lists: classes.into_iter().map(|class| Arc::new(FreeList::empty(class, 0))).collect() }
     }
 
+    /// Lets each class have at least `added` buffers more than at its creation. They are allocated on use.
+    pub(crate) fn extend_by(&self, added: usize) {
+        for free_list in self.free_lists.iter() {
+            let before = free_list.added.fetch_max(added, Ordering::Relaxed);
+            free_list.unallocated.fetch_add(added.saturating_sub(before), Ordering::Relaxed);
+        }
+    }
+
     /// Takes a writable buffer from the smallest class that holds `size` bytes. Returns `None` if
     /// that class is exhausted or none is large enough. It never falls back to a larger class, so
     /// small frames cannot starve batches.
@@ -105,7 +115,7 @@ impl Pool {
     #[must_use]
     pub fn draft_of_plenty(&self, size: usize) -> Option<Draft> {
         let free_list = self.free_lists.iter().find(|free_list| free_list.class.size >= size)?;
-        if free_list.level() <= free_list.class.count / 4 { None } else { self.draft(size) }
+        if free_list.level() <= free_list.count() / 4 { None } else { self.draft(size) }
     }
 
     /// Moves a short content from a large buffer to one of the smallest class, if that has plenty.
@@ -126,13 +136,15 @@ impl Pool {
     pub fn has_plenty(&self, size: usize, buffers: usize) -> bool {
         let free_list = self.free_lists.iter().find(|free_list| free_list.class.size >= size);
         free_list.is_some_and(|free_list| {
-            free_list.level() >= free_list.class.count / 2 + buffers.min(free_list.class.count / 4)
+            free_list.level() >= free_list.count() / 2 + buffers.min(free_list.count() / 4)
         })
     }
 
     /// Each class with its number of free buffers.
     pub fn levels(&self) -> impl Iterator<Item = (Class, usize)> + '_ {
-        self.free_lists.iter().map(|free_list| (free_list.class, free_list.level()))
+        self.free_lists
+            .iter()
+            .map(|free_list| (Class { count: free_list.count(), ..free_list.class }, free_list.level()))
     }
 
     /// The number of free buffers in the class that serves `size` bytes.
@@ -147,7 +159,7 @@ impl Pool {
     /// Whether every buffer has been returned.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.free_lists.iter().all(|free_list| free_list.level() == free_list.class.count)
+        self.free_lists.iter().all(|free_list| free_list.level() == free_list.count())
     }
 }
 
@@ -165,6 +177,7 @@ impl FreeList {
             free: ArrayQueue::new(class.count.max(1)),
             fresh: ArrayQueue::new(fresh.max(1)),
             unallocated: AtomicUsize::new(class.count),
+            added: AtomicUsize::new(0),
         }
     }
 
@@ -195,6 +208,10 @@ impl FreeList {
         Some(Arc::new(Buffer { owner, readers: AtomicU32::new(0), start, bytes }))
     }
 
+    fn count(&self) -> usize {
+        self.class.count + self.added.load(Ordering::Relaxed)
+    }
+
     /// The number of available buffers, including unallocated ones.
     fn level(&self) -> usize {
         self.warm.len() + self.free.len() + self.fresh.len() + self.unallocated.load(Ordering::Relaxed)
@@ -205,7 +222,11 @@ impl Buffer {
     fn recycle(self: Arc<Self>) {
         if let Some(owner) = self.owner.upgrade() {
             let was_returned = owner.warm.push(self).or_else(|buffer| owner.free.push(buffer));
-            assert!(was_returned.is_ok(), "a buffer was returned twice");
+            if was_returned.is_err() {
+                // The queues keep their first size, so the surplus of an extended pool is freed.
+                assert!(owner.count() > owner.class.count, "a buffer was returned twice");
+                owner.unallocated.fetch_add(1, Ordering::Relaxed);
+            }
         }
     }
 }
@@ -429,6 +450,19 @@ mod tests {
             draft
         });
         assert_eq!(drafts.map(|draft| draft.capacity()), [8192, 64, 8192]);
+    }
+
+    #[test]
+    fn an_extended_pool_serves_more_buffers_and_gets_all_of_them_back() {
+        let pool = Pool::lazy(&[Class { size: 64, count: 2 }]);
+        for added in [20, 20, 5] {
+            pool.extend_by(added);
+            let all = Vec::from_iter(core::iter::from_fn(|| pool.draft(64)));
+            assert_eq!(all.len(), 22);
+
+            drop(all);
+            assert!(pool.is_full());
+        }
     }
 
     #[test]

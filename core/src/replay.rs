@@ -111,6 +111,13 @@ impl Windows {
         Self { of: LiteMap::new(), most, of_mirrors: VecDeque::new() }
     }
 
+    /// Raises the number of senders, unless replay detection is disabled.
+    pub(crate) fn grow(&mut self, most: usize) {
+        if self.most > 0 {
+            self.most = self.most.max(most);
+        }
+    }
+
     /// The number of senders tracked, and the limit.
     pub(crate) fn holds(&self) -> (usize, usize) {
         (self.of.len(), self.most)

@@ -94,6 +94,8 @@ pub(crate) struct Rules {
     pub(crate) global_guarantees: bool,
     /// The shard resolves a read marker that has no counts.
     pub(crate) resolves_markers: bool,
+    /// An entry may raise the limit on edges.
+    pub(crate) raises_edge_limit: bool,
     /// The shard records its store of attachments, lists them, and can postpone their removal.
     pub(crate) recorded_stores: bool,
     /// The commands that repair a shard after a fork are executed. A profile has the time of its last change, and the
@@ -157,6 +159,7 @@ impl Rules {
             refuses_missed_rows: release >= 4,
             global_guarantees: release >= 4,
             resolves_markers: release >= 4,
+            raises_edge_limit: release >= 4,
             recorded_stores: release >= 4,
             repairs: release >= 4,
             placement_uses_reserve: release >= 4,

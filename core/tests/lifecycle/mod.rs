@@ -1,6 +1,7 @@
 //! Tests of bootstrap, recovery, reconfiguration and upgrades.
 
 mod bootstrap;
+mod edge_limit;
 mod membership;
 mod reconfigure_faults;
 mod recovery;

@@ -298,8 +298,13 @@ impl Cluster {
 
     /// Requests a membership change once. Returns its error, if any.
     pub(crate) fn change_once(&mut self, change: &Change) -> Option<ErrorCode> {
+        self.reconfigure(&change.encode())
+    }
+
+    /// Sends the primary a `reconfigure` frame with this payload. Returns its error, if any.
+    pub(crate) fn reconfigure(&mut self, bytes: &[u8]) -> Option<ErrorCode> {
         self.to_edge.clear();
-        if !self.post_change(change) {
+        if !self.post_reconfigure(bytes) {
             return Some(ErrorCode::NoLeader);
         }
         self.settle();
@@ -309,12 +314,15 @@ impl Cluster {
 
     /// Queues the membership change request for the primary. Returns false if there is none.
     pub(crate) fn post_change(&mut self, change: &Change) -> bool {
+        self.post_reconfigure(&change.encode())
+    }
+
+    fn post_reconfigure(&mut self, bytes: &[u8]) -> bool {
         let Some(primary) = self.primary() else { return false };
         let mut frame =
             Frame { header: FrameHeader::new(Command::Reconfigure, CLUSTER, SHARD), payload: None };
-        let bytes = change.encode();
         let mut draft = self.io[primary].pool.draft(bytes.len()).expect("pool");
-        draft.extend(&bytes).unwrap();
+        draft.extend(bytes).unwrap();
         frame.payload = Some(draft.seal());
         frame.header.op = u64::from(self.replica(primary).members().number).into();
         self.counter += 1;

@@ -88,7 +88,7 @@ registry! {
     OutcomeUnknown = 12002, "outcome_unknown", true, "the command may or may not have been committed", "retry with the same key";
     Behind = 12003, "behind", true, "no reachable replica has caught up with your position", "retry after a pause";
     GoingAway = 12004, "going_away", true, "the edge is shutting down", "reconnect to another edge";
-    TooManyEdges = 12005, "too_many_edges", true, "the shard has reached its edge limit and does not serve this edge", "connect to another edge; operators: stop an edge that is not needed";
+    TooManyEdges = 12005, "too_many_edges", true, "the shard has reached its edge limit and does not serve this edge", "connect to another edge; operators: raise the limit with `tigerchat capacity --edges`";
     UpgradePending = 12006, "upgrade_pending", true, "the shard has not finished the upgrade that this command needs", "retry after a pause; operators: upgrade all replicas, check `tigerchat members`, and free space if the data file is full";
     WrongShard = 12007, "wrong_shard", true, "the room belongs to another shard than the one that the edge chose; nothing was done", "retry after a pause; if it persists, the operator should check that the edge reaches the other nodes";
     TenantUnplaced = 12008, "tenant_unplaced", true, "the tenant has no shards yet", "retry after a pause; if it persists, the operator should run `tigerctl tenant create`";

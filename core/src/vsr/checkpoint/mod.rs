@@ -472,6 +472,7 @@ impl<M: Machine> Replica<M> {
         let mut sessions = Reader::new(reader.take(sessions)?);
         self.sessions.decode(&mut sessions)?;
         sessions.finish()?;
+        self.fit_to_edge_limit();
         self.load_members(reader.long()?)?;
         reader.finish()?;
         self.machine.restore(forest)?;

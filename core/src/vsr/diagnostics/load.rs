@@ -29,7 +29,7 @@ impl<M: Machine> Replica<M> {
     /// All queues and tables that grow with input, always in the same order.
     #[must_use]
     pub fn loads(&self) -> [Load; LOADS] {
-        let sessions = usize::from(self.config.sessions);
+        let sessions = self.edges_max();
         let requests = self.pipeline.capacity();
         let (followers, pieces) = self.feed.holds();
         let asked = self.repair.requests_in_flight();

@@ -257,7 +257,7 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(in crate::vsr) fn followers_max(&self) -> usize {
-        FOLLOWERS.max(self.config.sessions.into())
+        FOLLOWERS.max(self.edges_max())
     }
 
     pub(in crate::vsr) fn on_follow(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {

@@ -5,6 +5,8 @@
 
 pub(crate) mod feed;
 pub(crate) mod leases;
+#[doc(hidden)]
+pub mod limit;
 pub(crate) mod reads;
 pub(crate) mod relay;
 pub mod sessions;
@@ -32,6 +34,8 @@ pub(super) struct Edges {
     pub(super) relay: Relay,
     /// When the budget for forwarding signals is full again.
     signals_paid_at: Instant,
+    /// By how much the highest limit that this process has seen exceeds the limit of `format`.
+    added: u16,
 }
 
 impl<M: Machine> Replica<M> {

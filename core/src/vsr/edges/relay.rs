@@ -58,7 +58,8 @@ impl<M: Machine> Replica<M> {
         }
         if frame.header.command() == Command::Request {
             let lease = self.protocol_timeouts.relay_lease;
-            self.edges.relay.serve(edge, self.now.mono, lease, usize::from(self.config.sessions));
+            let edges_max = self.edges_max();
+            self.edges.relay.serve(edge, self.now.mono, lease, edges_max);
             if self.answer_locally(edge, frame, effects) {
                 return true;
             }

@@ -8,6 +8,7 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::limit::EDGES_MAX;
 use crate::wire::codec::{Malformed, Reader};
 
 // Names that release 0.1.0 published.
@@ -62,7 +63,9 @@ impl Session {
 /// All sessions of a shard, in the order of their registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sessions {
-    max: usize,
+    /// The limit of `format`.
+    first_limit: u16,
+    limit: u16,
     window: usize,
     list: Vec<Session>,
 }
@@ -70,7 +73,19 @@ pub struct Sessions {
 impl Sessions {
     #[must_use]
     pub fn new(max: u16, window: u8) -> Self {
-        Self { max: usize::from(max.max(1)), window: usize::from(window.max(1)), list: Vec::new() }
+        let limit = max.max(1);
+        Self { first_limit: limit, limit, window: usize::from(window.max(1)), list: Vec::new() }
+    }
+
+    /// The maximum number of sessions.
+    #[must_use]
+    pub fn limit(&self) -> u16 {
+        self.limit
+    }
+
+    /// A lower value has no effect: two operators' requests may be in the log at once.
+    pub(in crate::vsr) fn raise_limit(&mut self, limit: u16) {
+        self.limit = self.limit.max(limit);
     }
 
     #[must_use]
@@ -94,7 +109,7 @@ impl Sessions {
     /// Whether a session must end before another can be registered.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.list.len() >= self.max
+        self.list.len() >= usize::from(self.limit)
     }
 
     pub(in crate::vsr) fn register(&mut self, client: u64, op: u64) {
@@ -126,12 +141,16 @@ impl Sessions {
                 out.extend_from_slice(&reply.outcomes);
             }
         }
+
+        if self.limit > self.first_limit {
+            out.extend_from_slice(&self.limit.to_le_bytes());
+        }
     }
 
-    /// Replaces all sessions with the output of [`Self::encode`], which must have had the same limits.
+    /// Replaces all sessions with the output of [`Self::encode`], which must have had the same sizes of `format`.
     pub(in crate::vsr) fn decode(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
         let count = reader.u32()? as usize;
-        if count > self.max {
+        if count > usize::from(self.first_limit.max(EDGES_MAX)) {
             return Err(Malformed);
         }
         self.list.clear();
@@ -145,7 +164,9 @@ impl Sessions {
             }
             self.list.push(Session { client, session, number, used, replies });
         }
-        Ok(())
+
+        self.limit = if reader.is_empty() { self.first_limit } else { reader.u16()? };
+        if self.limit < self.first_limit || count > usize::from(self.limit) { Err(Malformed) } else { Ok(()) }
     }
 }
 

@@ -63,8 +63,9 @@ impl<M: Machine> Replica<M> {
     /// Runs with each round of pings.
     pub(in crate::vsr) fn consider_growth(&mut self) {
         let may_propose = self.is_primary() && !self.state_lost && !self.leader_transfer.is_active();
+        let edge_memory = self.added_edge_memory();
         let Some(growth) = &mut self.growth else { return };
-        let all = growth.claim(growth.first + self.machine.grown_memory());
+        let all = growth.claim(growth.first + edge_memory + self.machine.grown_memory());
         // Growing copies the tables, which are less than half of a claim.
         let spare = growth.budget.saturating_sub(all + growth.claimed / 2);
         let Some(commands) = may_propose.then(|| self.machine.growth(spare)).flatten() else { return };

@@ -22,6 +22,7 @@ use crate::machine::Machine;
 use crate::shard::membership::{Change, Members, Role};
 use crate::types::{Address, EdgeId, Now, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
+use crate::vsr::edges::limit::RaiseEdges;
 use crate::vsr::log::pipeline::Pending;
 use crate::vsr::log::progress::Acked;
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
@@ -97,13 +98,15 @@ impl Reconfiguration {
 }
 
 impl<M: Machine> Replica<M> {
-    /// Handles an operator's request: a change or, without a payload, a query for the membership.
+    /// Handles an operator's request: a change, a higher limit on edges or, without a payload, a query for the membership.
     pub(in crate::vsr) fn on_reconfigure(&mut self, operator: EdgeId, frame: &Frame, effects: &mut Effects) {
         if self.members.is_unknown() && !self.is_mirror() {
             return self.ignore(Ignored::NotNow);
         }
         let result = if frame.payload.is_none() {
             Ok(())
+        } else if let Some(RaiseEdges(limit)) = RaiseEdges::decode(frame.body()) {
+            self.request_edge_limit(limit)
         } else {
             let Ok(change) = Change::decode(frame.body()) else { return self.ignore(Ignored::Malformed) };
             self.request_change(frame.header.op.get(), &change)
@@ -522,6 +525,9 @@ impl<M: Machine> Replica<M> {
             }
             bytes.extend_from_slice(&self.release().to_le_bytes());
             bytes.extend_from_slice(&self.cleared().to_le_bytes());
+            if let Some(usage) = self.edge_usage() {
+                bytes.extend_from_slice(usage.encode().as_flattened());
+            }
             for id in self.waits_to_begin_for() {
                 bytes.extend_from_slice(&id.0.to_le_bytes());
             }

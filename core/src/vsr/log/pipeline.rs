@@ -26,7 +26,7 @@ pub(in crate::vsr) enum Pending {
     Expire { client: u64, session: u64 },
     /// The switch to the next release, starting with the entry that carries it.
     Upgrade,
-    /// A no-op entry that cuts expired messages or requests a purge.
+    /// A no-op entry that cuts expired messages, requests a purge or raises the limit on edges.
     Maintain { order: u64 },
 }
 
@@ -80,6 +80,13 @@ impl Pipeline {
 
     pub(in crate::vsr) fn capacity(&self) -> usize {
         self.capacity
+    }
+
+    pub(in crate::vsr) fn grow(&mut self, capacity: usize) {
+        assert!(capacity >= self.capacity, "the queue never shrinks");
+        self.capacity = capacity;
+        self.queue.reserve(capacity - self.queue.len());
+        self.in_flight.reserve(capacity - self.in_flight.len());
     }
 
     /// Appends a request to the queue. Returns false, and drops it, if there is no capacity left.

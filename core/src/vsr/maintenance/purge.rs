@@ -114,6 +114,7 @@ impl<M: Machine> Replica<M> {
 
     /// Executes what the session field of a no-op entry orders.
     pub(super) fn execute_order(&mut self, order: u64) {
+        self.execute_edge_limit(order);
         if matches!(order, EXPIRE | PURGE) {
             self.machine.expire();
         }

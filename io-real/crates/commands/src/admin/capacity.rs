@@ -1,10 +1,14 @@
-//! `tigerchat capacity`: shows the sizes of a running shard's tables, and raises them.
+//! `tigerchat capacity`: shows the sizes of a running shard's tables and its limit on edges, and raises them.
 //!
 //! Invariant: the output is read from the primary after any change. A change sets absolute sizes, so it is safe to
 //! retry.
 
+use std::thread::sleep;
+use std::time::Instant;
+
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::ShardId;
+use tigerchat_core::vsr::edges::limit::{EdgeUsage, RaiseEdges};
 use tigerchat_core::wire::chat::{AnswerHead, Outcome};
 use tigerchat_core::wire::codec::{Malformed, Reader};
 use tigerchat_core::wire::entry::RequestKind;
@@ -13,20 +17,28 @@ use tigerchat_core::wire::rooms::{Action, Capacity, Context, RoomCommand, RoomQu
 use tigerchat_core::wire::shares::Share;
 use tigerchat_runtime::error::Failure;
 use tigerchat_runtime::json::object_of;
+use tigerchat_runtime::net::error::LinkError;
 use tigerchat_runtime::object;
 
-use super::{AdminError, Operator};
+use super::{AdminError, Operator, PAUSE, TIMEOUT};
 use crate::cli;
 
 pub(crate) fn run(args: &cli::Capacity) -> Result<(), Failure> {
     let mut operator = Operator::on(&args.shard, ShardId(args.which.number))?;
+    // This comes first, because raising a table takes a free session.
+    if let Some(edges) = args.edges {
+        operator.raise_edges(edges)?;
+    }
     if let Some(sizes) = wanted(args) {
         operator.require_rooms_release()?;
         operator.grow(sizes)?;
     }
+
     let (tables, shares) = operator.capacity()?;
+    let edges = operator.current()?.edges.map(|it| ("edges", (it.used.into(), it.limit.into())));
     let [sizes, used] = tables.map(Capacity::to_array);
-    let rows = Capacity::NAMES.into_iter().zip(used.into_iter().zip(sizes));
+    let rows = Capacity::NAMES.into_iter().zip(used.into_iter().zip(sizes)).chain(edges);
+
     if args.json {
         let tables =
             rows.map(|(name, (used, size))| (name.to_owned(), object!({"used": used, "size": size})));
@@ -74,7 +86,10 @@ impl Operator {
     fn capacity(&mut self) -> Result<([Capacity; 2], Vec<Share>), AdminError> {
         let mut query = Vec::new();
         RoomQuery::Capacity.encode(&mut query).expect("a Vec is never full");
-        self.until_answered(AdminError::Refused, |operator, session| {
+
+        // A query needs no session, and all may be in use.
+        let mut unregistered = self.connect().ok();
+        self.until_answered_in(&mut unregistered, AdminError::Refused, |operator, session| {
             let answer = operator.exchange(session, Command::Query, &query, Command::Answer)?;
             let mut reader = Reader::new(answer.body());
             let mut decode = || match AnswerHead::decode(&mut reader)?.error {
@@ -87,6 +102,33 @@ impl Operator {
             };
             decode().map_err(|Malformed| AdminError::Malformed)
         })
+    }
+
+    /// Repeats the request until the primary has executed it.
+    fn raise_edges(&mut self, wanted: u16) -> Result<(), AdminError> {
+        let mut answer = self.current()?;
+        // An earlier binary would not answer the request at all.
+        if answer.is_primary && answer.edges.is_none() {
+            return Err(AdminError::Refused(ErrorCode::UpgradePending));
+        }
+
+        let end = Instant::now() + TIMEOUT;
+        while Instant::now() < end {
+            answer = self.ask_all(Some((0, &RaiseEdges(wanted).encode()))).unwrap_or(answer);
+            if let Some(refusal @ LinkError::Refused(_)) = self.failures.remove(&answer.primary) {
+                return Err(refusal.into());
+            }
+
+            match (answer.error, answer.edges) {
+                (None, Some(usage)) if usage.limit == wanted => return Ok(()),
+                (Some(ErrorCode::CapacityInvalid), Some(EdgeUsage { limit, ceiling, .. })) => {
+                    return Err(AdminError::EdgeLimit { limit, ceiling, found: wanted });
+                }
+                (Some(error), _) if !error.entry().temporary => return Err(AdminError::Refused(error)),
+                _ => sleep(PAUSE),
+            }
+        }
+        Err(answer.error.map_or(AdminError::NoPrimary, AdminError::Busy).timed_out())
     }
 
     fn grow(&mut self, sizes: Capacity) -> Result<(), AdminError> {

@@ -31,6 +31,11 @@ pub(super) enum AdminError {
     /// A refusal, with the registry's advice.
     #[error("{0}")]
     Refused(ErrorCode),
+    #[error(
+        "{}: expected --edges from the current limit, {limit}, to the {ceiling} that the shard's block size allows, found {found}",
+        ErrorCode::CapacityInvalid.entry().code
+    )]
+    EdgeLimit { limit: u16, ceiling: u16, found: u16 },
     /// A temporary refusal. The registry's advice is left out, because the command retries by itself.
     #[error("{}", numbered(*.0, .0.entry().message))]
     Busy(ErrorCode),

@@ -26,6 +26,7 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::shard::membership::{ADDRESS_MAX, Change, Member, Members};
 use tigerchat_core::types::{Address, ReplicaId, ShardId, TenantId};
+use tigerchat_core::vsr::edges::limit::EdgeUsage;
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::flags::members::{BOOTSTRAPPING, FROM_PRIMARY};
 use tigerchat_core::wire::frame::{Command, Frame};
@@ -60,6 +61,8 @@ struct Answer {
     release: u32,
     /// Erasures up to this op are gone from this replica's disk.
     cleared: u64,
+    /// Only from a primary whose release can raise the limit on edges.
+    edges: Option<EdgeUsage>,
     /// The replica that answered.
     by: ReplicaId,
     /// The primary of its view.
@@ -225,7 +228,7 @@ impl Operator {
         let end = Instant::now() + TIMEOUT;
         let (mut last, mut primary) = (AdminError::NoPrimary, now.primary);
         while Instant::now() < end {
-            let answer = self.ask_all(Some((base, change)));
+            let answer = self.ask_all(Some((base, &change.encode())));
             primary = answer.as_ref().map_or(primary, |answer| answer.primary);
             // A backup's refusal decides nothing.
             if let Some(refusal @ LinkError::Refused(_)) = self.failures.remove(&primary) {
@@ -273,16 +276,16 @@ impl Operator {
     }
 
     /// Asks all replicas at once, so that one that is down does not delay the primary's answer. Learns their addresses too.
-    fn ask_all(&mut self, change: Option<(u32, &Change)>) -> Option<Answer> {
+    fn ask_all(&mut self, change: Option<(u32, &[u8])>) -> Option<Answer> {
         if std::mem::take(&mut self.may_have_moved) {
             self.cluster.refresh();
         }
         let (sender, answers) = channel::unbounded();
         for &id in self.cluster.replicas.keys() {
             let (cluster, sender) = (self.cluster.clone(), sender.clone());
-            let change = change.map(|(base, change)| (base, change.clone()));
+            let change = change.map(|(base, change)| (base, change.to_vec()));
             thread::spawn(move || {
-                let change = change.as_ref().map(|(base, change)| (*base, change));
+                let change = change.as_ref().map(|(base, change)| (*base, change.as_slice()));
                 // The caller may have stopped waiting.
                 let _ = sender.send((id, ask(&cluster, id, change)));
             });
@@ -309,12 +312,12 @@ impl Operator {
     }
 }
 
-/// Asks one replica for the members, and for a change to those with the given config number.
-fn ask(cluster: &Cluster, replica: ReplicaId, change: Option<(u32, &Change)>) -> Result<Answer, LinkError> {
+/// Asks one replica for the members, and for an encoded change that is based on the given config number.
+fn ask(cluster: &Cluster, replica: ReplicaId, change: Option<(u32, &[u8])>) -> Result<Answer, LinkError> {
     let mut header = cluster.header(Command::Reconfigure);
     header.op = change.map_or(0, |(base, _)| u64::from(base)).into();
-    let payload = change.map(|(_, change)| change.encode()).unwrap_or_default();
-    let answer = cluster.call(replica, header, &payload, Command::Members)?;
+    let payload = change.map(|(_, change)| change).unwrap_or_default();
+    let answer = cluster.call(replica, header, payload, Command::Members)?;
     Answer::of(&answer).ok_or(tigerchat_core::link::Rejection::Malformed.into())
 }
 
@@ -330,6 +333,8 @@ impl Answer {
         }
         let header = &frame.header;
         let (release, cleared) = (reader.u32().ok()?, reader.u64().ok()?);
+        let is_primary = header.flags.get() & FROM_PRIMARY != 0;
+        let edges = if is_primary { EdgeUsage::decode(&mut reader).ok() } else { None };
         let missing = std::iter::from_fn(|| reader.u16().ok()).map(ReplicaId);
         let Some(Address::Replica { replica: by, .. }) = header.from() else { return None };
         Some(Self {
@@ -340,7 +345,8 @@ impl Answer {
             release,
             cleared,
             primary: header.primary()?,
-            is_primary: header.flags.get() & FROM_PRIMARY != 0,
+            is_primary,
+            edges,
             view: header.view.get(),
             commit: header.commit.get(),
             error: header.error(),

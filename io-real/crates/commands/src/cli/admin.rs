@@ -187,6 +187,9 @@ pub(crate) struct Capacity {
     /// The new maximum of users and tenants with revoked tokens.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     pub revocations: Option<u32>,
+    /// The new maximum of edges and operator commands that use the shard at once: up to 256, or 1024 with blocks of 128 KiB.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
+    pub edges: Option<u16>,
     /// Print one JSON object.
     #[arg(long)]
     pub json: bool,

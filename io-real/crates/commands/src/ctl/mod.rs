@@ -130,7 +130,7 @@ fn question(command: &Command) -> Option<String> {
         Command::Webhooks(WebhooksCommand::Skip(args)) => {
             format!("Leave event {} of room {} out of webhook {}?", args.seq, args.room, args.webhook)
         }
-        Command::Capacity(args) if admin::capacity::wanted(args).is_some() => {
+        Command::Capacity(args) if admin::capacity::wanted(args).is_some() || args.edges.is_some() => {
             "Raise the sizes permanently?".into()
         }
         Command::Clock(ClockCommand::Reset) => "Set back every shard that is ahead of the clocks?".into(),

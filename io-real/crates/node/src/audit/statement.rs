@@ -227,6 +227,9 @@ pub enum Action {
     Capacity {
         sizes: [u32; 7],
     },
+    EdgeLimit {
+        edges: u16,
+    },
     /// An empty user stands for the whole tenant.
     Revoke {
         tenant: u32,
@@ -314,7 +317,7 @@ impl Action {
             Self::TransferLeader { .. } => &["transfer-leader"],
             Self::Erase { .. } => &["erase"],
             Self::Retention { .. } => &["retention"],
-            Self::Capacity { .. } => &["capacity"],
+            Self::Capacity { .. } | Self::EdgeLimit { .. } => &["capacity"],
             Self::Revoke { .. } => &["revoke"],
             Self::WebhookOrder { .. } => &["webhooks"],
             // The list of failed events is in rooms of tenant 0. It names rooms, and has no message.

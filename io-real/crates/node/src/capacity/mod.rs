@@ -10,10 +10,9 @@ use std::path::Path;
 use tigerchat_core::chat::{Chat, Limits};
 use tigerchat_core::directory::Sizes;
 use tigerchat_core::machine::Machine as _;
-use tigerchat_core::store::grid::block::BLOCK_REF;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::vsr::CACHED_MAX;
-use tigerchat_core::wire::chat::{COMMANDS_MAX, OUTCOME};
+use tigerchat_core::vsr::edges::limit::{USUAL_EDGES, ceiling, memory_per_edge};
 use tigerchat_runtime::error::{InFile, InFileExt as _};
 
 use self::memory_limit::memory_limit;
@@ -28,12 +27,8 @@ const ROOM_WITH_NAME: u64 = 1026;
 const KEY: u64 = 746;
 const PRESENT: u64 = 326;
 const THREAD: u64 = 180;
-/// The usual number of entry-sized buffers in use at once.
+/// The usual number of entry-sized buffers in use at once, with up to [`USUAL_EDGES`] edges.
 const BUFFERS: u64 = 256;
-/// The number of edges that [`BUFFERS`] and the estimate's margin allow for.
-const USUAL_EDGES: u16 = 64;
-/// The most bytes that a kept reply takes in a checkpoint, with its share of the session's own fields.
-const REPLY: u64 = (COMMANDS_MAX * OUTCOME + 48) as u64;
 /// An idle TLS connection takes 13 KiB. The rest is for its share of the pools, and for its socket, which a container pays for too.
 const CONNECTION: u64 = 32 << 10;
 /// The memory of a process without replicas and clients.
@@ -66,18 +61,14 @@ pub enum CapacityError {
     "expected at most {most} edges, whose sessions fit in a checkpoint, found {found}: choose larger blocks"
 )]
 pub struct TooManyEdges {
-    most: u64,
+    most: u16,
     found: u16,
 }
 
-/// A checkpoint's root is one block, which lists all blocks of its manifest. Full sessions may take less than half of
-/// those. The rest is for the index of history.
 pub(crate) fn check_edges(config: &ShardConfig) -> Result<(), TooManyEdges> {
-    let body = config.layout.grid().body_max() as u64;
-    let fitting = body / BLOCK_REF as u64 * body / 2 / (u64::from(config.window.max(1)) * REPLY);
-    let most = 1 << fitting.max(1).ilog2();
+    let most = ceiling(config);
     let found = config.sessions;
-    if found <= USUAL_EDGES || u64::from(found) <= most { Ok(()) } else { Err(TooManyEdges { most, found }) }
+    if found <= most { Ok(()) } else { Err(TooManyEdges { most, found }) }
 }
 
 fn breakdown(limits: &Limits) -> String {
@@ -102,8 +93,7 @@ pub fn memory(config: &ShardConfig) -> u64 {
     let messages = 3 * config.layout.interval_bytes();
     let cache = (CACHED_MAX * config.layout.grid().block_bytes()) as u64;
     let buffers = BUFFERS * config.layout.entry_max() as u64;
-    // A session's replies are in the state, in the checkpoint's tail and in its manifest.
-    let edge = buffers / u64::from(USUAL_EDGES) + 3 * u64::from(config.window) * REPLY;
+    let edge = memory_per_edge(config);
     tables + messages + cache + buffers + u64::from(config.sessions.saturating_sub(USUAL_EDGES)) * edge
 }
 

@@ -65,7 +65,7 @@ pub enum Kind {
 /// The most shards that a cluster starts with.
 pub const SHARDS_MAX: u32 = 256;
 /// The most edges of one shard.
-pub(crate) const EDGES_MAX: u16 = 1024;
+pub(crate) const EDGES_MAX: u16 = tigerchat_core::vsr::edges::limit::EDGES_MAX;
 
 const BOOLEAN: Kind = Kind::Choice(&["true", "false"]);
 const UNITS_KIB: Kind = Kind::Choice(&["64", "128", "256", "512"]);
@@ -121,7 +121,7 @@ const GENERAL: &[Setting] = &[
     setting("shard.threads", Replicas, Kind::Integer(0, TABLE_MAX), BY_SIZE, "Maximum number of threads with replies."),
     setting("shard.keys", Replicas, Kind::Integer(1, TABLE_MAX), BY_SIZE, "How many idempotency keys are remembered."),
     setting("shard.present", Replicas, Kind::Integer(1, TABLE_MAX), BY_SIZE, "Maximum number of present users, counted per room and edge."),
-    setting("shard.edges", Replicas, Kind::Integer(1, EDGES_MAX as u32), Value("64"), "Maximum number of edges and operator commands that use the shard at once. More than 256 need `block_kib` of 128 or more."),
+    setting("shard.edges", Replicas, Kind::Integer(1, EDGES_MAX as u32), Value("64"), "Maximum number of edges and operator commands that use the shard at once. More than 256 need `block_kib` of 128 or more. `capacity --edges` raises it later."),
     setting("shard.log_entries", Replicas, Kind::Integer(16, 1 << 20), BY_SIZE, "Slots of the write-ahead log, an even number."),
     setting("shard.entry_kib", Replicas, UNITS_KIB, BY_SIZE, "The largest log entry."),
     setting("shard.block_kib", Replicas, UNITS_KIB, BY_SIZE, "The size of a storage block, at most `entry_kib`."),

@@ -4,6 +4,7 @@
 use tigerchat_core::fork::reconcile::{Reading, read_by, repeated_by};
 use tigerchat_core::shard::map::SYSTEM;
 use tigerchat_core::shard::membership::Change;
+use tigerchat_core::vsr::edges::limit::RaiseEdges;
 use tigerchat_core::wire::chat::{Command as ChatCommand, Query};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::REQUEST_HEADER;
@@ -30,7 +31,10 @@ pub fn needs(header: &FrameHeader, body: &[u8]) -> Needs {
         // A registration, or an empty op.
         Command::Request if body.len() == REQUEST_HEADER => return Needs::Nothing,
         Command::Query => return query(Asker::split(body).1),
-        Command::Reconfigure => Change::decode(body).ok().map(change),
+        Command::Reconfigure => match RaiseEdges::decode(body) {
+            Some(RaiseEdges(edges)) => Some(Action::EdgeLimit { edges }),
+            None => Change::decode(body).ok().map(change),
+        },
         Command::HandOver => Some(Action::TransferLeader { to: header.transfer_target().map(|id| id.0) }),
         Command::Request => body.get(REQUEST_HEADER..).and_then(command),
         _ => None,
