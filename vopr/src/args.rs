@@ -39,6 +39,8 @@ Plans:
   encrypted one shard with the devices of an encrypted room and a hostile member; as many seeds of swarm
   matrix    one shard with the Matrix bridge and a model homeserver; as many seeds of swarm
   views     one shard with applications on the Rust SDK, and the faults of swarm
+  large-room     one room with 200 edges, under crashes and network faults; see --counts
+  large-cluster  100 nodes and 200 shards, under the same faults; nodes=N and shards=N give fewer
 
 The plans above cluster, except drills, also run with a directory, 3 to 7 nodes and 1 to 8 shards:
 --plan storage,nodes=5,shards=4

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{CommandFactory, Parser};
+use io_sim::observe::history::clients::ClientEvent;
 use io_sim::{Recipe, Simulation};
 use tigerchat_core::wire::entry::Digest;
 use vopr::args::Args;
@@ -37,6 +38,10 @@ struct Cli {
     /// Also print the coverage tables and distributions
     #[arg(long, conflicts_with_all = ["json", "digests", "shrink"])]
     tables: bool,
+
+    /// With --seed, print what a large run has counted instead of its events
+    #[arg(long, conflicts_with_all = ["seeds", "json", "digests", "shrink"])]
+    counts: bool,
 
     /// Record each seed's result in this file, and skip the seeds that it has, so that a stopped swarm resumes
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "scenario"])]
@@ -183,7 +188,7 @@ fn one(cli: &Cli, run: &Simulation) -> bool {
         None => (drawn.replicas(), usize::from(drawn.shape.edges)),
     };
     let recorder = args.trace.is_some().then(|| Recorder::new(replicas, edges));
-    let prints_events = !args.json && recorder.is_none();
+    let prints_events = !args.json && recorder.is_none() && !cli.counts;
     if prints_events {
         print(&format!("{drawn:#?}\n\n"));
         cluster.iter().for_each(|setup| print(&format!("{setup:#?}\n\n")));
@@ -191,6 +196,8 @@ fn one(cli: &Cli, run: &Simulation) -> bool {
     let mut listener = |event: Event<'_>| {
         if prints_events {
             print(&format!("{}\n", event.describe()));
+        } else if let (true, Event::Client(_, ClientEvent::Traffic(table))) = (cli.counts, event) {
+            print(&format!("{table}\n\n"));
         }
         if let Some(recorder) = &recorder {
             recorder.record(event);

@@ -76,7 +76,9 @@ impl Floors {
                 Self { operations: 30, ..Self::default() }
             }
             "edge" => Self { faults: 80, crashes: 2, ..calm },
-            sized if sized.contains(',') => Self { operations: 80, ..Self::default() },
+            sized if sized.contains(',') || sized.starts_with("large-") => {
+                Self { operations: 80, ..Self::default() }
+            }
             _ => calm,
         }
     }

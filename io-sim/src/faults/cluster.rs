@@ -105,7 +105,7 @@ pub struct Setup {
     has_users: bool,
     pub(crate) has_model: bool,
     pub(crate) other_tenants: Vec<TenantId>,
-    chunk: usize,
+    pub(super) chunk: usize,
 }
 
 impl Setup {

@@ -9,6 +9,7 @@
 pub(crate) mod applications;
 mod clocks;
 pub(crate) mod cluster;
+pub(crate) mod large;
 mod links;
 mod long;
 #[doc(hidden)]
@@ -98,6 +99,7 @@ impl Plan {
             None if *self == Self::VIEWS => {
                 crate::workload::views::fit(self.sample_faults(seed).without_membership_conflicts())
             }
+            None if *self == Self::LARGE_ROOM => large::fit_room(self.sample_faults(seed)),
             None if self.long => long::stretch(self.sample_faults(seed).without_membership_conflicts(), seed),
             None => self.sample_faults(seed).without_membership_conflicts(),
         }

@@ -168,7 +168,7 @@ impl Plan {
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
-            .chain([Self::GLOBAL, Self::CACHES, Self::VIEWS])
+            .chain([Self::GLOBAL, Self::CACHES, Self::VIEWS, Self::LARGE_ROOM, Self::LARGE_CLUSTER])
             .chain(Self::APPLICATIONS)
             .find(|plan| plan.name == name)
     }

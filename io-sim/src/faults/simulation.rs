@@ -12,7 +12,7 @@ use super::applications::OlderStore;
 use super::cluster::Setup;
 use super::mix::{Mix, Operation, Workload};
 use super::recipe::{OFF, Recipe};
-use super::{Drawn, Plan};
+use super::{Drawn, Plan, large};
 
 /// The name of the `swarm` plan with a directory.
 pub const CLUSTER_PLAN: &str = "cluster";
@@ -134,6 +134,9 @@ impl Simulation {
         let mut parts = name.split(',');
         let name = parts.next().unwrap_or_default();
         let mut simulation: Self = match Plan::named(name) {
+            Some(plan) if plan == Plan::LARGE_CLUSTER => {
+                Self { topology: Some(large::topology()), ..Recipe::of(&plan, seed).into() }
+            }
             Some(plan) => Recipe::of(&plan, seed).into(),
             None if name == CLUSTER_PLAN => Self::cluster(seed),
             None => {
@@ -143,10 +146,11 @@ impl Simulation {
                     Plan::GLOBAL.name,
                     Plan::APPLICATIONS.map(|plan| plan.name).join(", "),
                     Plan::VIEWS.name,
-                    Plan::CACHES.name
+                    [Plan::CACHES, Plan::LARGE_ROOM, Plan::LARGE_CLUSTER].map(|plan| plan.name).join(", ")
                 ));
             }
         };
+        let is_large = name == Plan::LARGE_CLUSTER.name;
         for part in parts {
             if let Some(names) = part.strip_prefix("older=") {
                 simulation.older = OlderStore::parse(names)?;
@@ -157,13 +161,17 @@ impl Simulation {
                 _ if name == Plan::DRILLS.name => {
                     return Err(format!("each drill has its own cluster, so {part} does not apply"));
                 }
-                _ if name == Plan::GLOBAL.name || Plan::APPLICATIONS.iter().any(|plan| plan.name == name) => {
+                _ if [Plan::GLOBAL.name, Plan::LARGE_ROOM.name].contains(&name)
+                    || Plan::APPLICATIONS.iter().any(|plan| plan.name == name) =>
+                {
                     return Err(format!("{part} does not apply to {name}; use {CLUSTER_PLAN},with=WORKLOAD"));
                 }
                 Some(("with", names)) => {
                     topology.mix = Some(Mix::parse(names)?);
                     continue;
                 }
+                Some(("nodes", text)) if is_large => (&mut topology.nodes, large::NODES, text),
+                Some(("shards", text)) if is_large => (&mut topology.shards, large::SHARDS, text),
                 Some(("nodes", text)) => (&mut topology.nodes, NODES, text),
                 Some(("shards", text)) => (&mut topology.shards, SHARDS, text),
                 Some(("splits", text)) => (&mut topology.splits, 0..=4, text),
@@ -188,7 +196,13 @@ impl Simulation {
         let recipe = Recipe { plan: Plan { drills: 0, ..self.recipe.plan.clone() }, ..self.recipe.clone() };
         let mut drawn = recipe.drawn();
         let mut setup = Setup::sample(&recipe, topology);
-        setup.fit(&mut drawn);
+        if recipe.plan == Plan::LARGE_CLUSTER {
+            setup.fit_to_large_cluster();
+            setup.fit(&mut drawn);
+            large::fit(&mut drawn, large::RAISED_LIMIT);
+        } else {
+            setup.fit(&mut drawn);
+        }
         (drawn, Some(setup))
     }
 

@@ -2,6 +2,8 @@
 
 pub(crate) mod backup;
 pub(crate) mod console;
+#[doc(hidden)]
+pub mod edge_limit;
 pub(crate) mod erase;
 mod fleet;
 pub(crate) mod key_rotation;

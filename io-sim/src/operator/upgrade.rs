@@ -250,7 +250,7 @@ impl World<'_> {
         let Shape { session_lease, ping, no_progress, unfit, scrub_cycle, .. } = self.drawn.shape;
         let mut timeouts =
             Timeouts { session_lease, ping, no_progress, unfit, scrub_cycle, ..Timeouts::default() };
-        if self.has_agents() {
+        if self.has_agents() && !self.drawn.is_large() {
             // Slow heartbeats keep a run with some twenty replicas affordable.
             [timeouts.heartbeat, timeouts.primary_silent.first, timeouts.primary_silent.least] =
                 [60, 250, 200].map(Duration::from_millis);

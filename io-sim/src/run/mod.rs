@@ -3,6 +3,7 @@
 mod cluster;
 pub(crate) mod forks;
 pub(crate) mod operations;
+pub(crate) mod traffic;
 
 use std::time::Duration;
 
@@ -106,6 +107,7 @@ impl Simulation {
         }
         sequences.play_early(&mut world);
         world.begin_faults_when_ready();
+        world.begin_edge_limit_operator(recipe.seed);
         world.run_model_phase();
         world.torn_writes = TornWrites::sample(&world.drawn, recipe.seed);
         world.run_fault_phase(&mut sequences);
@@ -147,6 +149,7 @@ fn check_at_rest(world: &mut World<'_>, healed: Instant) {
         healed
     };
     world.await_feeds();
+    world.measure_traffic();
     world.race_presence();
     let lease = world.drawn.shape.session_lease;
     // A replayed ping renews the lease of a dead edge, so the grace period must outlast the last replay.

@@ -59,7 +59,7 @@ impl Crowd {
     pub(crate) fn sample(drawn: &Drawn, seed: u64, users: &mut Vec<User>) -> Option<Self> {
         let mut random = Random::new(seed, "crowd", 0);
         let fits = drawn.drill.is_none() && drawn.work.users > 0 && drawn.shape.spare_blocks == 0;
-        if !fits || !random.chance(CROWDED) {
+        if !fits || drawn.is_large() || !random.chance(CROWDED) {
             return None;
         }
         let [residents, burst] =

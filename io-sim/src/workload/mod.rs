@@ -2,6 +2,7 @@
 
 pub(crate) mod api;
 pub(crate) mod applications;
+mod audience;
 pub mod calls;
 pub(crate) mod client_codec;
 pub(crate) mod crowd;

@@ -246,7 +246,7 @@ impl Users {
         let crowd = Crowd::sample(drawn, seed, &mut users);
         let edge_options = EdgeOptions::sample(drawn, seed, crowd.is_some());
         Style::sample_all(seed, edge_options, &mut users);
-        let is_plain = crowd.is_none() && !has_mix;
+        let is_plain = crowd.is_none() && !has_mix && !drawn.is_large();
         let has_views = is_plain && Views::are_drawn(drawn, seed);
         let api = if is_plain && !has_views { ApiClients::sample(drawn, seed, &mut users) } else { None };
         let mut all = Self {
@@ -447,7 +447,7 @@ impl Users {
         Request::History { room, asked, linearizable }
     }
 
-    fn message(&mut self, user: usize, room: String, now: Instant) -> Message {
+    pub(crate) fn message(&mut self, user: usize, room: String, now: Instant) -> Message {
         let key = Key::new(wall(now).0 / 1_000_000, self.random.bytes());
         let key = self.key_for(user, &room, key);
         // Most messages are short. Some make an entry span several sectors.
@@ -543,6 +543,9 @@ impl World<'_> {
     }
 
     pub(crate) fn connect_to_any_edge(&mut self, user: usize) {
+        if let Some(edge) = self.own_edge(user) {
+            return self.settle(user, edge);
+        }
         let edges = self.edge_places.iter().copied();
         let up: Vec<Place> = edges.filter(|place| self.processes[*place].is_up()).collect();
         if !up.is_empty() {
@@ -725,6 +728,9 @@ impl World<'_> {
 
     fn act(&mut self, user: usize) {
         self.retry_overdue(user);
+        if self.drawn.is_large() && self.users.users[user].opened {
+            self.stay_in_room(user);
+        }
         for _ in 0..self.users.work.burst {
             let one = &self.users.users[user];
             if !one.opened || one.in_flight.len() >= IN_FLIGHT_MAX as usize || self.users.left == 0 {

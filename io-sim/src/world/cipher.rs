@@ -86,7 +86,7 @@ pub struct StandIn {
 }
 
 /// The difference between the numbers of a disk's successive keys.
-const NEXT: u64 = 256;
+const NEXT: u64 = super::places::LARGE_PLACES_MAX as u64;
 
 impl StandIn {
     #[must_use]

@@ -19,7 +19,7 @@ pub(crate) mod places;
 pub mod process;
 pub(crate) mod queue;
 pub mod random;
-mod routing;
+pub(crate) mod routing;
 pub(crate) mod setup;
 pub(crate) mod sockets;
 mod turn;
@@ -62,10 +62,12 @@ use crate::observe::history::{Final, Observation, What};
 use crate::observe::observer::{DiskBlocks, EdgeWatch, Watch, final_of};
 use crate::observe::situations::Situations;
 use crate::observe::trace::{Sight, Tell, Tracer};
+use crate::operator::edge_limit::EdgeLimitOperator;
 use crate::operator::erase::EraseOperator;
 use crate::operator::retention::RetentionOperator;
 use crate::operator::upgrade::UpgradeWatch;
 use crate::report::Fate;
+use crate::run::traffic::Traffic;
 use crate::workload::api::attachments;
 use crate::workload::relays::{self, region::Region};
 use crate::workload::residents;
@@ -191,6 +193,9 @@ pub struct World<'a> {
     pub(crate) abandoned_view: Option<AbandonedView>,
     pub(crate) outsider: Outsider,
     pub(crate) erase_operator: EraseOperator,
+    pub(crate) edge_limit_operator: Option<EdgeLimitOperator>,
+    /// Present while a large run counts its traffic.
+    pub(crate) traffic: Option<Traffic>,
     pub(crate) retention_operator: RetentionOperator,
     /// Views in which some replica of the first shard was normal.
     pub views: BTreeSet<u64>,
@@ -241,6 +246,9 @@ impl<'a> World<'a> {
             config.limits.rooms = 256;
             config.limits.tenants = 20;
         }
+        if drawn.is_large() {
+            config.limits.present = crate::faults::large::PRESENT;
+        }
         config
     }
 
@@ -285,6 +293,8 @@ impl<'a> World<'a> {
             abandoned_view: None,
             outsider: Outsider::default(),
             erase_operator: EraseOperator::default(),
+            edge_limit_operator: None,
+            traffic: None,
             retention_operator: RetentionOperator::new(seed),
             views: BTreeSet::new(),
             groups: [(SHARD, Group::new(config.clone()))].into(),
@@ -322,6 +332,9 @@ impl<'a> World<'a> {
             self.add_cluster_users(self.seed);
             self.pacing = pacing::Pacing::of_cluster(self.seed);
         }
+        if self.drawn.is_large() {
+            self.pacing = pacing::Pacing::of_servers();
+        }
         let (binary, nodes) = (self.first_binary(), self.nodes());
         self.processes[..nodes].iter_mut().for_each(|process| process.binary = binary);
         for place in 0..self.processes.len() {
@@ -350,6 +363,10 @@ impl<'a> World<'a> {
             self.now = at;
             match event {
                 Scheduled::Event(event) => self.handle(event),
+                Scheduled::EdgeLimit => {
+                    self.count(11, 1, 0);
+                    self.step_edge_limit_operator();
+                }
                 Scheduled::Cluster(event) => {
                     self.count(11, 0, 0);
                     self.handle_in_cluster(event);
@@ -647,6 +664,7 @@ impl<'a> World<'a> {
         let Some(to) = to.filter(|_| !self.drill.loses(command)) else {
             return self.network.lost(command);
         };
+        self.count_frame(from, to, command, &bytes);
         assert_eq!(signed.is_some(), self.links.is_some(), "a run signs all frames or none");
         if let Some(signed) = &signed {
             self.outsider.record(command, signed);
@@ -695,7 +713,7 @@ impl<'a> World<'a> {
         let all: usize = self.groups.values().map(|group| group.executed).sum();
         let first = self.histories.executed(History::FIRST).len();
         let share = |work: u64| work * first.max(1) as u64 / all.max(first).max(1) as u64;
-        (share(self.network.counts().total(Fate::Sent)), share(self.disk_work))
+        (share(self.network.counts().total(Fate::Sent) / self.drawn.size_factor()), share(self.disk_work))
     }
 
     /// Reports the offset of a replica's wall clock.

@@ -21,8 +21,9 @@ use crate::world::process::{Process, Role};
 use crate::world::random::Ppm;
 use crate::world::{SHARD, World};
 
-/// A cipher's key has a byte for its place.
+/// The most places of a run that is not large.
 pub(crate) const PLACES_MAX: usize = 256;
+pub(crate) const LARGE_PLACES_MAX: usize = 2_048;
 /// The share of faults that go to the directory or to the users' shard, before any shard is chosen.
 const AT_KEY_SHARDS: Ppm = 400_000;
 
@@ -49,7 +50,8 @@ impl World<'_> {
     /// Adds a place to a host's process, or with `None`, a new host.
     pub(crate) fn add_place(&mut self, mut process: Process, host: Option<Place>) -> Place {
         let place = self.processes.len();
-        assert!(place < PLACES_MAX, "the balancer keeps moving replicas");
+        let most = if self.drawn.is_large() { LARGE_PLACES_MAX } else { PLACES_MAX };
+        assert!(place < most, "the balancer keeps moving replicas");
         process.host = host.unwrap_or(place);
         if let Role::Replica(_) = process.role {
             self.group_mut(process.shard).places.push(place);

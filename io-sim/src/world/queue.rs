@@ -32,6 +32,8 @@ impl Key {
 pub(crate) enum Scheduled {
     Event(Event),
     Cluster(ClusterEvent),
+    /// A step of the operator who raises the limit on edges.
+    EdgeLimit,
 }
 
 impl From<Event> for Scheduled {

@@ -13,7 +13,7 @@ use crate::world::World;
 use crate::world::network::Place;
 
 /// Whether a frame is for a node's agent or its clock, whose frames have a cluster id of their own.
-pub(super) fn is_for_agent(cluster: ClusterId, frame: &[u8]) -> bool {
+pub(crate) fn is_for_agent(cluster: ClusterId, frame: &[u8]) -> bool {
     FrameHeader::ref_from_prefix(frame)
         .is_ok_and(|(header, _)| header.shard.get() == NODES.0 || header.cluster.get() != cluster.0)
 }

@@ -11,7 +11,7 @@ use tigerchat_core::chat::Limits;
 use tigerchat_core::edge::{EdgeConfig, EdgeLimits, EdgeTimeouts};
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::shard::membership::Members;
-use tigerchat_core::store::layout::{Layout, PAYLOAD};
+use tigerchat_core::store::layout::{Layout, PAYLOAD, SECTOR};
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::{EdgeId, ReplicaId};
 use tigerchat_core::vsr::replica::{ShardConfig, pool_classes};
@@ -37,7 +37,10 @@ impl World<'_> {
         for place in 0..self.replicas() + self.edges() {
             let (skew, replica) = (Skew::draw(self.drawn.clocks.as_ref(), &mut self.random), id_of(place));
             if let Some(edge) = place.checked_sub(self.replicas()) {
-                self.add_place(Process::new(Role::Edge(edge), edge_pool(1), None, skew), None);
+                self.add_place(
+                    Process::new(Role::Edge(edge), edge_pool(1, &self.drawn.shape), None, skew),
+                    None,
+                );
                 self.edge_places.push(place);
             } else {
                 self.add_replica(
@@ -56,7 +59,12 @@ impl World<'_> {
         let boots_with_step = self.drawn.clocks.is_some().then(|| self.random.index(setup.probe()));
         for host in 0..=setup.probe() {
             let skew = Skew::draw(self.drawn.clocks.as_ref(), &mut self.random);
-            let mut process = Process::new(Role::Edge(host), edge_pool(8), None, skew);
+            let mut process = Process::new(
+                Role::Edge(host),
+                edge_pool(usize::from(setup.size().1).max(8), &self.drawn.shape),
+                None,
+                skew,
+            );
             process.clock = Some(Rc::new(RefCell::new(MachineClock::new(
                 skew,
                 setup.ahead_s,
@@ -196,8 +204,9 @@ pub(crate) fn edge_timeouts() -> EdgeTimeouts {
     timeouts
 }
 
-fn edge_pool(shards: usize) -> Pool {
+fn edge_pool(shards: usize, shape: &Shape) -> Pool {
+    let largest = shape.slot_sectors.max(4) as usize * SECTOR;
     Pool::lazy(
-        &[(512, 512), (4096, 128), (16384, 32)].map(|(size, count)| Class { size, count: count * shards }),
+        &[(512, 512), (4096, 128), (largest, 32)].map(|(size, count)| Class { size, count: count * shards }),
     )
 }

@@ -92,6 +92,9 @@ impl World<'_> {
 
         self.watch_wipe(place, &state);
         self.inspect_view_rooms(place);
+        if has_changed {
+            self.report_edge_limit(place);
+        }
         if has_changed && self.has_agents() {
             self.record_replica(place);
         }

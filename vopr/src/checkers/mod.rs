@@ -132,6 +132,7 @@ impl Suite {
                 Box::new(session::reported::Reported("views")),
                 Box::new(client::webhooks::Webhooks::default()),
                 Box::new(bounds::Bounds),
+                Box::new(replication::edge_limit::EdgeLimit::default()),
                 Box::new(storms::Storms::default()),
                 Box::new(storage::Storage::default()),
             ],

@@ -22,6 +22,7 @@ use crate::observe::record::Record;
 use crate::observe::remains::Remains;
 use crate::observe::tally::Tally;
 use crate::observe::wipes::WrongWipe;
+use crate::operator::edge_limit::LimitReport;
 use crate::workload::notices::Notice;
 use crate::world::World;
 use crate::world::network::Place;
@@ -203,6 +204,11 @@ pub enum ClientEvent {
     Remains(Box<Remains>),
     #[doc(hidden)]
     WrongWipe(Box<WrongWipe>),
+    #[doc(hidden)]
+    EdgeLimit(LimitReport),
+    /// A table of what a large run has counted.
+    #[doc(hidden)]
+    Traffic(String),
     /// What one turn of an edge did with its clients' commands for a shard.
     #[doc(hidden)]
     Admission {
@@ -263,6 +269,14 @@ impl fmt::Display for ClientEvent {
             Self::Notice(notice) => write!(f, "operation: {notice:?}"),
             Self::Remains(remains) => remains.fmt(f),
             Self::WrongWipe(wrong) => wrong.fmt(f),
+            Self::EdgeLimit(LimitReport { history, replica, entry, limit, .. }) => {
+                write!(
+                    f,
+                    "replica {} of shard {} allows {limit} edges at op {}",
+                    replica.0, history.shard.0, entry.op
+                )
+            }
+            Self::Traffic(table) => f.write_str(table),
             Self::Admission { edge, shard, events, .. } => write!(f, "edge {edge}: {shard:?}: {events:?}"),
             Self::Slices { place, slices, .. } => write!(f, "fan-out at place {place}: {slices:?}"),
             Self::Tally(tally) => write!(f, "tally: {tally:?}"),

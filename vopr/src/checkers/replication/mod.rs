@@ -5,6 +5,7 @@ pub mod bounds;
 pub mod chain;
 pub mod claims;
 pub mod convergence;
+pub(crate) mod edge_limit;
 pub(crate) mod idle;
 pub(super) mod lineage;
 pub mod liveness;
