@@ -16,3 +16,4 @@ mod rooms;
 mod storage;
 mod store;
 mod support;
+mod upkeep;

@@ -9,6 +9,7 @@ use core::time::Duration;
 use litemap::LiteMap;
 
 use super::{NodeClock, Standing, is_close, origin_of};
+use crate::link::Upkeep;
 use crate::order;
 use crate::types::{Address, ClusterId, Instant, Now, ReplicaId, ShardId, UnixNanos};
 use crate::wire::frame::{Command, Frame, FrameHeader};
@@ -16,6 +17,8 @@ use crate::wire::frame::{Command, Frame, FrameHeader};
 /// The interval of questions with an agreed time, and without one.
 const SLOW: Duration = Duration::from_secs(1);
 const FAST: Duration = Duration::from_millis(100);
+/// With more nodes to ask than this, an agreed time is compared only when resting sessions are renewed.
+const FEW_REFERENCES: usize = 4;
 /// The longest round trip that gives a sample, and how long a node waits for the answers after the first.
 const ANSWERS: Duration = Duration::from_secs(1);
 /// Samples expire after this long.
@@ -31,6 +34,8 @@ const AGREED: u16 = 2;
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
     due: Instant,
+    /// The end of the period in which the agent last asked, on the agent's clock.
+    period_end: Instant,
     /// The other reference nodes, and whether this node is one.
     samples: LiteMap<ReplicaId, Option<Sample>>,
     is_reference: bool,
@@ -73,8 +78,19 @@ impl NodeClock {
         frame.header.cluster.get() == marker(cluster).0 && frame.header.command() == Command::Signal
     }
 
-    pub(crate) fn is_comparison_due(&self) -> bool {
-        self.comparison.due <= self.mono && !self.trusts_system
+    /// Whether to start a round now. With the time of the node's loops, an agreed time is compared at the start of each
+    /// period, so that the questions share batches with the node's pings.
+    pub(crate) fn take_due_comparison(&mut self, loop_time: Option<Instant>) -> bool {
+        if self.trusts_system {
+            return false;
+        }
+        let Some(now) = loop_time.filter(|_| self.standing == Standing::Agreed) else {
+            return self.comparison.due <= self.mono;
+        };
+
+        let period = if self.comparison.samples.len() > FEW_REFERENCES { Upkeep::CYCLE } else { SLOW };
+        let period_end = now.next_multiple(period);
+        core::mem::replace(&mut self.comparison.period_end, period_end) != period_end
     }
 
     /// Starts a round, and returns its questions. The reference nodes are addressed as replicas of `shard`.

@@ -13,6 +13,7 @@ mod channel;
 mod hello;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 
 use core::fmt;
 
@@ -20,6 +21,8 @@ pub use self::access::Grant;
 pub use self::batch::{BATCH_FRAMES_MAX, BATCH_HEADER_MAX, Batch, HEARTBEAT, sign};
 pub use self::channel::{Channel, Peer};
 pub use self::hello::{EdgeNonce, HELLO, Hello};
+#[doc(hidden)]
+pub use self::upkeep::Upkeep;
 use crate::errors::ErrorCode;
 use crate::types::Address;
 use crate::wire::frame::Command;

@@ -38,6 +38,7 @@ impl<M: Machine> Replica<M> {
         if self.is_primary() {
             // A busy primary sends no heartbeats, so the heartbeat timer would never check this.
             self.consider_abdicating(effects);
+            self.end_outdated_rests();
         }
     }
 

@@ -43,6 +43,14 @@ pub(crate) mod audience {
 pub(crate) mod ping_client {
     /// The edge misses the primary. This wakes a replica from idle mode.
     pub(crate) const SEARCHING: u16 = 1;
+    /// A periodic renewal, for which nothing waits. The edge would accept a rest.
+    pub(crate) const ROUTINE: u16 = 2;
+}
+
+/// Flags of `follow`, in addition to `audience::HAS_SUBSCRIBERS`.
+pub(crate) mod follow {
+    /// A periodic renewal, for which nothing waits.
+    pub(crate) const ROUTINE: u16 = 2;
 }
 
 /// The flag that `ping_client`, `request`, `query` and `pong_client` share.
@@ -60,6 +68,11 @@ pub mod pong_client {
     pub const SHARD_FULL: u16 = 2;
     /// The primary has no quorum, and no other replica is taking over.
     pub const NO_QUORUM: u16 = 8;
+    /// The frame answers a routine ping.
+    pub(crate) const ROUTINE: u16 = 16;
+    /// The shard is idle, and the edge may skip renewals.
+    #[doc(hidden)]
+    pub const MAY_REST: u16 = 32;
 }
 
 /// Flags of `prepare`.

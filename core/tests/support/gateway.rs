@@ -321,7 +321,7 @@ impl Harness {
     }
 }
 
-fn renumbered(mut frame: Frame, shard: ShardId) -> (Address, Address, Frame) {
+pub(crate) fn renumbered(mut frame: Frame, shard: ShardId) -> (Address, Address, Frame) {
     let is_changed = std::mem::replace(&mut frame.header.shard, shard.0.into()) != shard.0;
     let (from, to) = (frame.header.from().unwrap(), frame.header.to().unwrap());
     if is_changed {

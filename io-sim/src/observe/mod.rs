@@ -20,6 +20,7 @@ pub mod reconciliation;
 pub mod record;
 #[doc(hidden)]
 pub mod remains;
+pub(crate) mod rests;
 pub mod situations;
 #[doc(hidden)]
 pub mod tally;

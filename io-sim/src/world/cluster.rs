@@ -15,6 +15,7 @@ use crate::nemesis::directory::{Faults, wrong_map};
 use crate::observe::directory::Seen;
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::record::{Phase, Record};
+use crate::observe::rests::RestOffers;
 use crate::operator::placement::{Operator, Task};
 use crate::operator::witnesses::Witnesses;
 use crate::run::operations::Operations;
@@ -23,6 +24,7 @@ use crate::world::World;
 use crate::world::network::Place;
 use crate::world::node_clock::MachineClock;
 use crate::world::queue::Scheduled;
+use crate::world::upkeep::Outbox;
 
 pub(crate) struct Cluster {
     pub(crate) setup: Setup,
@@ -37,11 +39,13 @@ pub(crate) struct Cluster {
     /// The old files whose lost changes a rejoin has repeated, until they become mirrors or are set aside.
     pub(crate) settled_files: BTreeSet<Place>,
     pub(crate) witnesses: Witnesses,
+    pub(crate) rest_offers: RestOffers,
 }
 
 #[derive(Default)]
 pub(crate) struct Machine {
     pub(crate) agent: Option<Agent>,
+    pub(crate) outbox: Outbox,
     /// The version of the directory by which it routes frames.
     pub(crate) routes: Arc<Directory>,
     /// It crashes after this many of its agent's outputs that touch files.
@@ -81,6 +85,7 @@ impl Cluster {
             residents,
             operator,
             seen,
+            rest_offers: RestOffers::new(),
             settled_files: BTreeSet::new(),
             witnesses: Witnesses::default(),
             operations: Operations::default(),

@@ -140,6 +140,7 @@ impl World<'_> {
     pub(super) fn end_place(&mut self, place: Place, power: bool) {
         let was_up = self.processes[place].is_up();
         self.queue.forget_turn(place);
+        self.drop_outbox(place);
         if let Some(leak) = self.processes[place].end(power) {
             self.leak.get_or_insert(leak);
         }

@@ -23,6 +23,7 @@ pub(crate) mod routing;
 pub(crate) mod setup;
 pub(crate) mod sockets;
 mod turn;
+mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};

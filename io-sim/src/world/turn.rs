@@ -15,6 +15,7 @@ use crate::observe::observer::Progress;
 use crate::world::links::SignedFrame;
 use crate::world::network::Place;
 use crate::world::process::{self, Act, Inbound, Role, TrapAt};
+use crate::world::upkeep::Outgoing;
 use crate::world::{Event, SHARD, World, zone_of};
 
 impl World<'_> {
@@ -65,6 +66,7 @@ impl World<'_> {
         self.send_removals(place);
         self.run_agent(place);
         self.turn_is_over(place);
+        self.flush_outbox(place);
         if let Some(deadline) = self.processes[place].deadline() {
             self.plan_deadline(place, deadline);
         }
@@ -221,7 +223,7 @@ impl World<'_> {
         match act {
             Act::Send { to, command, bytes } => {
                 self.check_claim(place, to, command, &bytes);
-                self.transmit(place, to, command, bytes, signed);
+                self.send_or_delay(Outgoing { from: place, to, command, bytes, signed });
                 if command == Command::Reply {
                     self.on_reply_sent(place);
                 }

@@ -17,7 +17,7 @@ const REFERENCES_MAX: usize = 9;
 impl Agent {
     /// The sealed questions that `clock` has for other nodes now. Call it on every turn.
     pub fn compare_clocks(&self, clock: &mut NodeClock) -> Vec<Frame> {
-        if !clock.is_comparison_due() {
+        if !clock.take_due_comparison(self.directory().exists().then_some(self.now)) {
             return Vec::new();
         }
         let directory = self.directory();

@@ -150,13 +150,19 @@ impl Edge {
                 self.on_ping_timer();
                 continue;
             }
+            if timer == EdgeTimer::Follow {
+                // All shards are due together, and a search for each would take quadratic time.
+                for shard in self.shards.iter_mut().filter(|it| it.deadline() == due) {
+                    shard.upstream.on_timer(&mut self.env, timer);
+                }
+                continue;
+            }
+
             let shard =
                 self.shards.iter_mut().find(|it| it.deadline() == due).expect("only shards have these");
             shard.upstream.on_timer(&mut self.env, timer);
             let shard = shard.upstream.id;
-            while timer == EdgeTimer::Resend
-                && let Some(read) = self.shards.get_mut(shard).upstream.retry_reads(&mut self.env)
-            {
+            while let Some(read) = self.shards.get_mut(shard).upstream.retry_reads(&mut self.env) {
                 self.end_read(shard, read, Err(ErrorCode::Behind));
             }
         }

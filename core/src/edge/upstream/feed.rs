@@ -198,6 +198,16 @@ impl Feed {
         }
     }
 
+    /// Whether the followed replica has started the stream, and no gap is known.
+    pub(super) fn is_streaming(&self) -> bool {
+        !self.follow_due && self.owed.is_none() && self.parts == 0
+    }
+
+    /// A replica that is not asked does not count as silent.
+    pub(super) fn skip_renewal(&mut self, now: Instant) {
+        self.heard = now;
+    }
+
     /// Switches to another replica.
     pub(super) fn switch_to(&mut self, replica: ReplicaId, now: Instant) {
         if let Some((_, at)) = self.preferred.as_mut().filter(|(it, _)| *it == self.replica) {

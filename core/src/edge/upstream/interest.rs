@@ -54,6 +54,11 @@ impl Interest {
         self.version > 0
     }
 
+    /// Whether the replica is known to use the current filter.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.seen == self.version
+    }
+
     /// Adds a key if it is new. Returns the op after which the feed has all its events, once that is known.
     pub(crate) fn want(&mut self, key: FilterKey) -> Option<u64> {
         if self.version == 0 {

@@ -7,6 +7,7 @@ mod interest;
 mod parents;
 mod pending;
 mod reads;
+mod rest;
 mod session;
 mod support;
 
@@ -22,6 +23,7 @@ pub(crate) use self::pending::{
 };
 use self::reads::Reads;
 pub(crate) use self::reads::{Answer, NewRead, Question, Read};
+use self::rest::Rest;
 pub use self::session::AdmissionEvent;
 pub(crate) use self::session::{Answered, Session};
 use self::support::Support;
@@ -34,6 +36,7 @@ use crate::shard::membership::{MEMBERS_MAX, Members};
 use crate::types::{Address, Instant, ReplicaId, ShardId};
 use crate::wire::codec::Reader;
 use crate::wire::flags::audience::HAS_SUBSCRIBERS;
+use crate::wire::flags::follow;
 use crate::wire::flags::pong_client::NORMAL;
 use crate::wire::flags::relay::PASSED_ON;
 use crate::wire::frame::{Command, Frame};
@@ -53,6 +56,7 @@ pub(crate) struct Upstream {
     members: Option<Members>,
     windows: Windows,
     follow_at: Instant,
+    rest: Rest,
     /// The highest op in a reply, which may be ahead of the feed.
     acknowledged: u64,
     opened: Instant,
@@ -72,6 +76,14 @@ pub(crate) enum Received {
     Signals,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FollowReason {
+    NewStream,
+    Update,
+    /// A renewal that may wait for those of other shards.
+    Routine,
+}
+
 impl Upstream {
     pub(crate) fn new(env: &Env, id: ShardId, replicas: &[ReplicaId], pool: Pool) -> Self {
         let now = env.now.mono;
@@ -87,6 +99,7 @@ impl Upstream {
             members: None,
             windows: Windows::new(if env.config.hears_once { 2 * MEMBERS_MAX } else { 0 }),
             follow_at: now,
+            rest: Rest::default(),
             acknowledged: 0,
             opened: now,
             used: now,
@@ -137,7 +150,10 @@ impl Upstream {
     }
 
     pub(crate) fn set_has_subscribers(&mut self, has_subscribers: bool) {
-        self.feed.has_subscribers = has_subscribers;
+        // The replica learns of a change from the next renewal.
+        if core::mem::replace(&mut self.feed.has_subscribers, has_subscribers) != has_subscribers {
+            self.rest = Rest::default();
+        }
     }
 
     pub(crate) fn deadline(&self) -> (Instant, EdgeTimer) {
@@ -168,14 +184,7 @@ impl Upstream {
         let now = env.now.mono;
         match timer {
             EdgeTimer::Resend => self.session.on_deadline(now, &self.pool, &mut env.effects),
-            EdgeTimer::Follow => {
-                self.feed.leave_if_silent(self.session.next_replica(self.feed.replica), now);
-                if !self.feed.follow_due {
-                    self.send_follow(env, false);
-                }
-                self.session.renew(now, &mut env.effects);
-                self.follow_at = env.next_tick(env.timeouts.follow_renew);
-            }
+            EdgeTimer::Follow => self.on_renewal_timer(env),
             EdgeTimer::Ping if self.interest.due.is_some_and(|at| at <= now) => self.follow_if_due(env),
             EdgeTimer::Ping => {}
         }
@@ -220,6 +229,7 @@ impl Upstream {
             Command::Reply => return Received::Reply(self.session.on_reply(frame, now)),
             Command::PongClient => {
                 self.session.on_pong(frame, now, &self.pool, &mut env.effects);
+                self.note_rest_offer(from, header);
                 self.on_position(env, from, frame);
             }
             Command::Eviction if self.session.on_eviction(frame, now) => return Received::Refused,
@@ -324,19 +334,25 @@ impl Upstream {
         if self.feed.follow_due {
             let nonce = u128::from(env.random.next_u64()) + 1;
             self.feed.followed(nonce, env.now.mono);
-            self.send_follow(env, true);
+            self.send_follow(env, FollowReason::NewStream);
         } else if self.interest.due.is_some_and(|at| at <= env.now.mono) {
-            self.send_follow(env, false);
+            self.send_follow(env, FollowReason::Update);
         }
     }
 
-    fn send_follow(&mut self, env: &mut Env, is_new: bool) {
+    fn send_follow(&mut self, env: &mut Env, reason: FollowReason) {
+        let is_new = reason == FollowReason::NewStream;
         let mut frame = self.session.frame(Command::Follow);
         frame.header.op = self.feed.wanted().into();
         frame.header.set_follow_id(self.feed.nonce);
         frame.header.flags = if self.feed.has_subscribers { HAS_SUBSCRIBERS } else { 0 }.into();
         frame.payload = self.interest.payload(is_new, self.session.request_max, &self.pool, env.now.mono);
         frame.header.set_filter_version(if frame.payload.is_some() { self.interest.version } else { 0 });
+
+        // A subscriber may be waiting for a changed filter.
+        if reason == FollowReason::Routine && frame.payload.is_none() {
+            frame.header.flags |= follow::ROUTINE;
+        }
         env.effects.push(EdgeEffect::Send { to: self.session.address(self.feed.replica), frame });
     }
 }

@@ -109,6 +109,8 @@ pub(crate) struct Session {
     /// When the primary last answered a ping, directly or through a backup, and whether it had a quorum then.
     heard: Instant,
     has_quorum: bool,
+    /// When a renewal was last skipped. The primary does not count as silent before then.
+    rested: Instant,
     /// The op that registered the session, or zero if there is none.
     pub(super) session: u64,
     /// The previous session, which the shard evicted.

@@ -9,6 +9,7 @@ pub(crate) mod leases;
 pub mod limit;
 pub(crate) mod reads;
 pub(crate) mod relay;
+mod rest;
 pub mod sessions;
 mod signals;
 
@@ -30,6 +31,8 @@ pub(super) struct Edges {
     pub(super) last_seen: Vec<(u64, Instant)>,
     /// Primary: this view has been announced to the edges.
     pub(super) announced: bool,
+    /// Primary: its commit when it first offered a rest after that announcement.
+    rest_offered_at: Option<u64>,
     /// Backup: the edges whose requests it forwards.
     pub(super) relay: Relay,
     /// When the budget for forwarding signals is full again.
@@ -110,12 +113,13 @@ impl<M: Machine> Replica<M> {
         self.send_pong_client(edge, frame, effects);
     }
 
-    /// Announces a new primary to the edges, once it has executed the entries of earlier views.
+    /// Announces the primary to the edges, once it has executed the entries of earlier views. This also ends their rests.
     pub(super) fn announce(&mut self, effects: &mut Effects) {
         if self.edges.announced || self.commit_min() < self.progress.view_start() {
             return;
         }
         self.edges.announced = true;
+        self.edges.rest_offered_at = None;
         for at in 0..self.edges.last_seen.len() {
             let ping = self.frame(Command::PingClient);
             self.send_pong_client(EdgeId(self.edges.last_seen[at].0), &ping, effects);
@@ -129,7 +133,7 @@ impl<M: Machine> Replica<M> {
         frame.header.op = self.journal.head.into();
         frame.header.commit = self.commit_min().into();
         frame.header.set_primary(self.primary_of(self.view));
-        frame.header.flags = self.pong_client_flags().into();
+        frame.header.flags = (self.pong_client_flags() | self.offer_rest(&to.header)).into();
         if self.is_primary() {
             frame.header.set_session(self.sessions.of_client(edge.0).map_or(0, |session| session.session));
         }

@@ -25,7 +25,7 @@ const DRIFT: i64 = 1_000_000;
 /// Low bits of a ping's nonce that hold its send time. The bits above hold part of the incarnation.
 const MONO_BITS: u32 = 48;
 /// Set in the nonce of a ping that does not ask for the time.
-const NOT_A_TIME_PROBE: u128 = 1 << 127;
+pub(crate) const NOT_A_TIME_PROBE: u128 = 1 << 127;
 
 /// A closed interval of clock offsets: how far a wall clock is ahead of our monotonic clock, in
 /// nanoseconds.

@@ -27,6 +27,8 @@ const WARNING_PAUSE: Duration = Duration::from_secs(600);
 pub(crate) struct Monitor {
     turns: Histogram,
     uptime: Duration,
+    /// When the loop was created.
+    created: Instant,
     /// The edge's refusals of a later history at the last report.
     refusals: Cell<u64>,
     /// The uptime from which they may be logged again.
@@ -34,10 +36,18 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
+    pub(crate) fn new(created: Instant) -> Self {
+        Self { created, ..Self::default() }
+    }
+
+    pub(crate) fn uptime(&self) -> Duration {
+        self.uptime
+    }
+
     /// Records a turn, whose times count from the loop's start.
     pub(crate) fn record_turn(&mut self, began: Instant, ended: Duration) {
         self.turns.record(ended.saturating_sub(Duration::from_nanos(began.0)));
-        self.uptime = ended;
+        self.uptime = Instant(0).after(ended).since(self.created);
         Work::Turn.count();
     }
 

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant as StdInstant};
 
 use tigerchat_core::clock::ClockState;
 use tigerchat_core::io::{Clients, Clock, DiskOp, Fatal, FileId, Io, Network, Storage};
+use tigerchat_core::link::Upkeep;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, Instant, Now, ShardId};
 use tigerchat_core::wire::frame::Frame;
@@ -84,7 +85,16 @@ impl LoopIo for Outside {
     }
 }
 
-/// Monotonic time, which counts from the start of the main loop.
+/// The origin of monotonic time: the last multiple of [`Upkeep::CYCLE`] on the system clock.
+///
+/// Nodes whose clocks agree then send their routine frames at the same time, and each answers all peers with one signature.
+pub(crate) fn aligned_origin() -> StdInstant {
+    let phase = tigerchat_runtime::clock::system_time().as_nanos() % Upkeep::CYCLE.as_nanos();
+    let now = StdInstant::now();
+    now.checked_sub(Duration::from_nanos(phase as u64)).unwrap_or(now)
+}
+
+/// Monotonic time, which counts from [`aligned_origin`].
 pub(crate) fn monotonic(started: StdInstant) -> Instant {
     Instant(0).after(started.elapsed())
 }

@@ -36,7 +36,7 @@ use super::front::{self, Front};
 use super::hosting::seats::{self, Seats};
 use super::hosting::{AgentPlan, Hosting};
 use super::monitor::Monitor;
-use super::outside::{Outside, REPORT_AFTER, REPORT_EVERY, monotonic, read_time};
+use super::outside::{Outside, REPORT_AFTER, REPORT_EVERY, aligned_origin, monotonic, read_time};
 use super::startup::Opened;
 
 const WAKE: Token = Token(0);
@@ -155,7 +155,7 @@ impl Reactor {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKE)?);
         let peers = Peers::new(peers, poll.registry(), PEERS, Arc::clone(&waker))?;
-        let started = StdInstant::now();
+        let started = aligned_origin();
         let (now, clock) = read_time(started);
         let seats = Seats::new(Arc::clone(&waker), (poll.registry().try_clone()?, DISKS));
         Ok(Self {
@@ -170,7 +170,7 @@ impl Reactor {
             events: Vec::new(),
             is_retired: false,
             serves_clients: false,
-            monitor: Monitor::default(),
+            monitor: Monitor::new(now.mono),
             report,
             observer: Observer::default(),
             reported: None,
@@ -437,7 +437,7 @@ impl Reactor {
         if front.is_none() && self.outside.front.is_some() {
             return;
         }
-        let uptime = Duration::from_nanos(self.outside.now.mono.0);
+        let uptime = self.monitor.uptime();
         let awaits_keys = front.as_mut().is_some_and(|front| front.services.awaits_keys(uptime));
         let edge = front.as_deref().map(Front::edge);
         self.serves_clients = edge.is_some_and(|edge| !edge.is_drained());

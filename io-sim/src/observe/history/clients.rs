@@ -224,6 +224,11 @@ pub enum ClientEvent {
         size: usize,
         slices: Vec<TracedSlice>,
     },
+    /// A primary has committed, and has sent this many idle heartbeats since, without ending a rest that it had offered.
+    #[doc(hidden)]
+    RestOutdated {
+        heartbeats: u32,
+    },
 }
 
 /// A frame of one of the reference model's clients, or a result of the model.
@@ -282,6 +287,9 @@ impl fmt::Display for ClientEvent {
             Self::Tally(tally) => write!(f, "tally: {tally:?}"),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),
+            Self::RestOutdated { heartbeats } => {
+                write!(f, "an edge still rests {heartbeats} idle heartbeats after a commit")
+            }
             Self::IdleFailover { detection } => {
                 write!(f, "the idle shard has missed its primary for {detection:?}")
             }

@@ -1,4 +1,5 @@
 //! The `idle` checker (I19, I20). Idle mode neither deposes a healthy primary, nor delays the failover that a publish waits for.
+//! No edge is left to rest after a commit.
 
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ impl Checker for Idle {
                     detection.as_millis()
                 ),
             ),
+            // After a pause, the first heartbeat may precede the notification in the same turn.
+            ClientEvent::RestOutdated { heartbeats: 2.. } => violated(NAME, event.to_string()),
             _ => Ok(()),
         }
     }
@@ -42,6 +45,15 @@ impl Checker for Idle {
 mod tests {
     use super::*;
     use crate::checkers::testing::Case;
+
+    #[test]
+    fn h51_a_rest_that_outlasts_a_commit_is_found() {
+        let mut case = Case::valid();
+        case.push_client(ClientEvent::RestOutdated { heartbeats: 1 });
+        assert_eq!(case.violations(), [""; 0]);
+        case.push_client(ClientEvent::RestOutdated { heartbeats: 2 });
+        case.violates::<Idle>("an edge still rests 2 idle heartbeats after a commit");
+    }
 
     #[test]
     fn h17_a_view_change_in_a_healthy_idle_shard_is_found() {

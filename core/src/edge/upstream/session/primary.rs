@@ -7,7 +7,7 @@ use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::Pool;
 use crate::shard::membership::Members;
 use crate::types::{Address, Instant, ReplicaId};
-use crate::wire::flags::ping_client::SEARCHING;
+use crate::wire::flags::ping_client::{ROUTINE, SEARCHING};
 use crate::wire::flags::pong_client::{NO_QUORUM, NORMAL, SHARD_FULL};
 use crate::wire::flags::relay::PASSED_ON;
 use crate::wire::frame::{Command, Frame};
@@ -96,9 +96,26 @@ impl Session {
         }
     }
 
-    /// Whether a primary with a quorum has answered within this time.
+    /// Whether a primary with a quorum has answered within this time, which does not run during a rest.
     pub(crate) fn has_answered(&self, now: Instant, within: Duration) -> bool {
-        self.session != 0 && self.has_quorum && now.since(self.heard) < within
+        self.session != 0 && self.has_quorum && self.silence(now) < within
+    }
+
+    fn silence(&self, now: Instant) -> Duration {
+        now.since(self.heard.max(self.rested))
+    }
+
+    /// Whether the session has no request, and nothing to learn from pings. With mirrors, they choose the feed's region.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.has_direct_route() && self.holds() == (0, 0) && self.mirrors.is_empty()
+    }
+
+    fn has_direct_route(&self) -> bool {
+        self.session != 0 && self.search.is_none() && self.relay.is_none()
+    }
+
+    pub(crate) fn skip_renewal(&mut self, now: Instant) {
+        self.rested = now;
     }
 
     /// The next replica in round-robin order.
@@ -109,15 +126,20 @@ impl Session {
 
     /// Whether the primary has answered recently and has a quorum.
     pub(crate) fn reaches_primary(&self, now: Instant) -> bool {
-        self.has_answered(now, self.timeouts.not_ready)
+        self.session != 0 && self.has_quorum && now.since(self.heard) < self.timeouts.not_ready
     }
 
     /// Renews the lease. Searches for a primary that has long been silent, even if no request is pending.
-    pub(crate) fn renew(&mut self, now: Instant, effects: &mut EdgeEffects) {
-        if self.session != 0 && now.since(self.heard) >= self.timeouts.primary_silent {
+    pub(crate) fn renew(&mut self, now: Instant, is_routine: bool, effects: &mut EdgeEffects) {
+        if self.session != 0 && self.silence(now) >= self.timeouts.primary_silent {
             self.begin_search(now);
         }
-        self.ping(now, effects);
+
+        if is_routine && self.has_direct_route() {
+            self.send_pings(ROUTINE, now, effects);
+        } else {
+            self.ping(now, effects);
+        }
     }
 
     /// Pings every replica. If the primary may be unreachable, also asks the backups to forward the ping.
@@ -125,11 +147,15 @@ impl Session {
         let is_late = |search: &Search| now.since(search.since) >= self.timeouts.cut_off;
         let is_cut_off = self.relay.is_some() || self.search.as_ref().is_some_and(is_late);
         let searching = if self.search.is_some() { SEARCHING } else { 0 };
+        self.send_pings(searching | if is_cut_off { PASSED_ON } else { 0 }, now, effects);
+    }
+
+    fn send_pings(&self, flags: u16, now: Instant, effects: &mut EdgeEffects) {
         for replica in self.copies() {
             let mut frame = self.frame(Command::PingClient);
             frame.header.set_session(self.session);
             frame.header.set_ping_time(now);
-            frame.header.flags = (searching | if is_cut_off { PASSED_ON } else { 0 }).into();
+            frame.header.flags = flags.into();
             effects.push(EdgeEffect::Send { to: self.address(replica), frame });
         }
     }

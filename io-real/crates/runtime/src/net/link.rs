@@ -24,6 +24,8 @@ use crate::work::Work;
 /// An authenticated link that has sent nothing for this long sends a heartbeat. It is below every node's limit for silence,
 /// and above the interval of an idle shard's pings.
 const HEARTBEAT_MAX: Duration = Duration::from_millis(750);
+/// A heartbeat may leave this much earlier, so that all links use a turn that the loop takes anyway.
+const HEARTBEAT_EARLY: Duration = Duration::from_millis(90);
 /// The least size of an open link's input buffer.
 const INPUT_MIN: usize = 256 * 1024;
 const _: () = assert!(INPUT_MIN >= BATCH_HEADER_MAX && SKIPPED_MAX >= crate::shard::PAYLOAD_MAX);
@@ -328,7 +330,8 @@ impl Link {
     }
 
     pub(crate) fn heartbeat(&mut self, now: Instant, timeouts: &LinkTimeouts) {
-        if self.next_heartbeat(timeouts).is_some_and(|due| due <= now) {
+        let early = HEARTBEAT_EARLY.min(timeouts.silent / 32);
+        if self.next_heartbeat(timeouts).is_some_and(|due| due <= now + early) {
             self.output.push_control(HEARTBEAT.to_vec());
         }
     }

@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 use litemap::LiteMap;
 use mio::{Registry, Token, Waker};
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::link::Rejection;
+use tigerchat_core::link::{Rejection, Upkeep};
 use tigerchat_core::shard::membership::Members;
-use tigerchat_core::types::{Address, ClusterId, ReplicaId, ShardId};
+use tigerchat_core::types::{Address, ClusterId, Instant as Mono, ReplicaId, ShardId};
 use tigerchat_core::wire::frame::Frame;
 
 use super::control::Supervisor;
@@ -92,6 +92,9 @@ pub struct Peers {
     /// What the next turn receives.
     arrived: Vec<Arrived>,
     counters: Counters,
+    upkeep: Upkeep,
+    /// The origin of the times of `upkeep`.
+    created: Instant,
     supervisor: Option<Arc<dyn Supervisor>>,
 }
 
@@ -117,6 +120,8 @@ impl Peers {
             routes: LiteMap::new(),
             arrived: Vec::new(),
             counters: Counters::default(),
+            upkeep: Upkeep::default(),
+            created: Instant::now(),
             supervisor: None,
         })
     }
@@ -200,15 +205,22 @@ impl Peers {
             let _ = link.write();
         }
         if link.output.has_space(&frame, share) {
+            // A single shard runs on one loop, whose frames already share a batch.
+            if self.hosts.is_sharded {
+                self.upkeep.on_queued(&frame.header);
+            }
             link.output.push(frame);
         } else {
             self.counters.dropped += 1;
         }
     }
 
-    /// Signs and writes what waits, to all peers.
+    /// Signs and writes what waits, to all peers. Routine frames alone may wait until [`Self::deadline`].
     pub fn flush(&mut self) {
-        link::seal(self.links.values_mut());
+        if self.upkeep.try_flush(Mono(0).after(self.created.elapsed())) {
+            link::seal(self.links.values_mut());
+        }
+
         let failed = self.links.iter_mut().filter_map(|(token, link)| Some((*token, link.write().err()?)));
         failed.collect::<Vec<_>>().into_iter().for_each(|(token, error)| self.close(token, &error));
     }
@@ -232,7 +244,8 @@ impl Peers {
         });
         let has_work = (self.accepts_more || self.has_arrived()).then_some(now);
         let listener = self.listener.as_ref().and_then(Listener::deadline);
-        links.chain([has_work, listener, self.dialer.deadline()]).flatten().min()
+        let upkeep = self.upkeep.deadline().map(|at| self.created + at.since(Mono(0)));
+        links.chain([has_work, listener, upkeep, self.dialer.deadline()]).flatten().min()
     }
 
     /// The listener is ready.
