@@ -15,5 +15,6 @@ mod replication;
 mod rooms;
 mod storage;
 mod store;
+mod summaries;
 mod support;
 mod upkeep;

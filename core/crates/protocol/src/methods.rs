@@ -167,7 +167,7 @@ methods! {
     Revoke          revoke            Tenant     Server        ()            (Keyed LateKey Repeatable)
         [user all key idempotency_key]
     Subscribe       subscribe         Room       Read          ()            (Reserved)
-        [room since last presence thread markers]
+        [room since last presence thread markers reactions counted]
     Unsubscribe     unsubscribe       Room       Any           ()            (Reserved)
         [room]
     Signal          signal            Room       Write         ()            ()

@@ -104,9 +104,7 @@ pub(crate) enum Request<'a> {
     },
     Subscribe {
         since: Since,
-        thread: u64,
-        wants_counts: bool,
-        wants_markers: bool,
+        options: SubscribeOptions,
     },
     Unsubscribe,
     Signal {
@@ -372,4 +370,24 @@ impl NewSettings<'_> {
     pub(crate) fn get(&self) -> Settings<'_> {
         Settings { title: self.title.as_deref(), ..self.others }
     }
+}
+
+/// What a subscription follows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SubscribeOptions {
+    /// The parent of its only thread, or zero.
+    pub(crate) thread: u64,
+    pub(crate) presence: PresenceMode,
+    pub(crate) wants_markers: bool,
+    pub(crate) wants_summaries: bool,
+    /// The `counted` that an earlier subscription has reached.
+    pub(crate) counted: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum PresenceMode {
+    #[default]
+    Users,
+    Counts,
+    None,
 }

@@ -10,6 +10,7 @@ mod floors;
 mod opaque;
 mod output;
 mod refusal;
+mod summary;
 mod table;
 mod validate;
 
@@ -18,7 +19,7 @@ pub(crate) use self::body::{Text, check_portable, unquote};
 pub(crate) use self::command::{
     After, ChangeRange, Command, Conditions, Consistency, EncryptionRequest, GlobalRequest, HistoryRange,
     InboxRange, Login, MemberChange, Mentions, NamePage, NewDownload, NewMessage, NewRoom, NewSettings,
-    NewUpload, PAGE_MAX, PeopleRequest, Reaction, Request, Since,
+    NewUpload, PAGE_MAX, PeopleRequest, PresenceMode, Reaction, Request, Since, SubscribeOptions,
 };
 pub(crate) use self::cursor::{Cursor, CursorPart};
 pub(crate) use self::floors::Floors;
@@ -28,5 +29,6 @@ pub(crate) use self::output::{
     PeopleReply, Push, Receipt, RelayReply, Reply, ReplyTo, Rights, SessionInfo, ShardOp,
 };
 pub(crate) use self::refusal::{Place, Refusal, Served};
+pub(crate) use self::summary::{ReactionTotal, Summary, Totals};
 pub(crate) use self::table::{Access, Method, Right, Scope};
 pub(crate) use self::validate::{message_seq, parse_key, span_from, thread_of};

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::floors::Floors;
 use super::refusal::Refusal;
+use super::summary::{Summary, Totals};
 use super::table::Method;
 use crate::edge::config::{EdgeLimits, Regions, UrlValidity};
 use crate::errors::ErrorCode;
@@ -42,7 +43,7 @@ pub(crate) struct ReplyTo {
 }
 
 /// An op with its shard, without which it means nothing.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ShardOp(pub(crate) ShardId, pub(crate) u64);
 
 /// `now` is in Unix nanoseconds, and decides whether a mute still lasts.
@@ -67,6 +68,8 @@ pub(crate) enum Reply<'a> {
         room: &'a str,
         head: &'a AnswerHead,
         next: u64,
+        /// Present if the subscription gets summaries.
+        counted: Option<u64>,
         at: ShardOp,
     },
     Unsubscribed {
@@ -186,13 +189,39 @@ pub(crate) enum PeopleReply<'a> {
 #[derive(Clone, Copy)]
 pub(crate) enum Push<'a> {
     Event(ShardId, &'a Entry<'a>),
-    Live { seq: u64 },
-    Resync { error: ErrorCode, first: u64 },
-    Presence { user: &'a str, present: bool },
-    PresenceCount { users: u32, counts_only: bool },
-    Signal { user: &'a str, body: &'a [u8] },
-    RoomChanged { state: Option<&'a Membership>, badge: Badge, now: u64 },
-    Marker { user: &'a str, seq: u64 },
+    /// An event for a subscriber whose summaries end at this earlier sequence.
+    EventAfter(ShardId, &'a Entry<'a>, u64),
+    Summary(&'a Summary, &'a [Totals]),
+    /// It has an op for a subscriber with summaries, which may not have received the entry at `seq`.
+    Live {
+        seq: u64,
+        at: Option<ShardOp>,
+    },
+    Resync {
+        error: ErrorCode,
+        first: u64,
+    },
+    Presence {
+        user: &'a str,
+        present: bool,
+    },
+    PresenceCount {
+        users: u32,
+        counts_only: bool,
+    },
+    Signal {
+        user: &'a str,
+        body: &'a [u8],
+    },
+    RoomChanged {
+        state: Option<&'a Membership>,
+        badge: Badge,
+        now: u64,
+    },
+    Marker {
+        user: &'a str,
+        seq: u64,
+    },
     BlocksChanged,
     GoingAway,
 }
@@ -298,4 +327,10 @@ pub(crate) struct Receipt<'a> {
     pub(crate) epoch: u64,
     /// At least one, all for the same entry.
     pub(crate) signatures: &'a [Attestation],
+}
+
+impl<'a> Push<'a> {
+    pub(crate) fn event(shard: ShardId, entry: &'a Entry<'a>, counted: Option<u64>) -> Self {
+        counted.map_or(Self::Event(shard, entry), |counted| Self::EventAfter(shard, entry, counted))
+    }
 }

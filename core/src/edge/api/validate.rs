@@ -23,7 +23,8 @@ use super::arguments::Arguments;
 use super::body::check_portable;
 use super::command::{
     After, ChangeRange, Consistency, GlobalRequest, HistoryRange, InboxRange, Login, MemberChange, NamePage,
-    NewMessage, NewRoom, NewSettings, Origin, PAGE_MAX, Reaction, Request, Since,
+    NewMessage, NewRoom, NewSettings, Origin, PAGE_MAX, PresenceMode, Reaction, Request, Since,
+    SubscribeOptions,
 };
 use super::cursor::Cursor;
 use super::refusal::Refusal;
@@ -87,10 +88,11 @@ pub(super) fn subscribe<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
         (None, None) => Since::Now,
         (Some(_), Some(_)) => return Err(Refusal::of_member("last", "cannot be combined with `since`")),
     };
-    let wants_counts = match members.text("presence")?.as_deref() {
-        None | Some("users") => false,
-        Some("counts") => true,
-        Some(_) => return Err(Refusal::of_member("presence", "must be users or counts")),
+    let presence = match members.text("presence")?.as_deref() {
+        None | Some("users") => PresenceMode::Users,
+        Some("counts") => PresenceMode::Counts,
+        Some("none") => PresenceMode::None,
+        Some(_) => return Err(Refusal::of_member("presence", "must be users, counts or none")),
     };
     let thread = match (members.number("thread")?, &since) {
         (Some(0), _) => return Err(ErrorCode::ParentUnknown.into()),
@@ -99,12 +101,20 @@ pub(super) fn subscribe<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
         }
         (thread, _) => thread.unwrap_or(0),
     };
-    Ok(Request::Subscribe {
-        since,
-        thread,
-        wants_counts,
-        wants_markers: members.flag("markers")? == Some(true),
-    })
+    let wants_markers = members.flag("markers")? == Some(true);
+
+    let wants_summaries = match members.text("reactions")?.as_deref() {
+        None | Some("entries") => false,
+        Some("counts") => true,
+        Some(_) => return Err(Refusal::of_member("reactions", "must be entries or counts")),
+    };
+    let counted = members.number("counted")?;
+    if counted.is_some() && !(wants_summaries && matches!(since, Since::Position { .. })) {
+        return Err(Refusal::of_member("counted", "needs `since`, and `reactions` set to counts"));
+    }
+
+    let options = SubscribeOptions { thread, presence, wants_markers, wants_summaries, counted };
+    Ok(Request::Subscribe { since, options })
 }
 
 fn position(since: &dyn Arguments<'_>) -> Result<Since, Refusal> {

@@ -14,7 +14,7 @@ use zerocopy::IntoBytes as _;
 use super::text;
 use crate::edge::api::{
     AttachmentReply, ChangePage, Detail, HistoryPage, InboxPage, InboxRoom, Output, Place, Push, Receipt,
-    Refusal, Reply, Rights, SessionInfo, ShardOp,
+    Refusal, Reply, Rights, SessionInfo, ShardOp, Summary, Totals,
 };
 use crate::io::CloseCode;
 use crate::types::ShardId;
@@ -77,7 +77,8 @@ pub(super) fn name(output: &Output<'_>) -> &'static str {
     match output {
         Output::Reply(_, method, _) => method.row().name,
         Output::Error(..) => "error",
-        Output::Push(_, Push::Event(..)) => "event",
+        Output::Push(_, Push::Event(..) | Push::EventAfter(..)) => "event",
+        Output::Push(_, Push::Summary(..)) => "summary",
         Output::Push(_, Push::Live { .. }) => "live",
         Output::Push(_, Push::Resync { .. }) => "resync",
         Output::Push(_, Push::Presence { .. }) => "presence",
@@ -142,8 +143,12 @@ fn error<F: Fields + ?Sized>(out: &mut F, refusal: &Refusal, detail: Option<&Det
 
 fn push<F: Fields + ?Sized>(out: &mut F, push: Push<'_>) -> Written<F> {
     match push {
-        Push::Event(shard, message) => event(out, shard, message)?,
-        Push::Live { seq } => out.big("seq", seq),
+        Push::Event(shard, message) | Push::EventAfter(shard, message, _) => event(out, shard, message)?,
+        Push::Summary(it, totals) => summary(out, it, totals),
+        Push::Live { seq, at } => {
+            out.big("seq", seq);
+            at.into_iter().for_each(|at| op(out, at));
+        }
         Push::Resync { error, first } => {
             out.number("code", error.code().into());
             out.text("name", error.entry().name);
@@ -196,7 +201,7 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
             texts(out, "features", features);
             global::configured(out, regions.as_ref());
         }
-        Reply::Subscribed { head, next, at, .. } => subscribed(out, head, next, at),
+        Reply::Subscribed { head, next, counted, at, .. } => subscribed(out, head, next, counted, at),
         Reply::Commit(shard, outcome) => commit(out, shard, outcome),
         Reply::RoomHead(shard, outcome) => room_head(out, shard, outcome),
         Reply::Created { room, epoch, head, at } => {
@@ -304,12 +309,41 @@ fn session<F: Fields + ?Sized>(out: &mut F, info: &SessionInfo<'_>) {
     global::configured(out, info.regions.as_ref());
 }
 
-fn subscribed<F: Fields + ?Sized>(out: &mut F, head: &AnswerHead, next: u64, at: ShardOp) {
+fn subscribed<F: Fields + ?Sized>(
+    out: &mut F,
+    head: &AnswerHead,
+    next: u64,
+    counted: Option<u64>,
+    at: ShardOp,
+) {
     out.big("epoch", head.epoch);
     op(out, at);
     out.big("head", head.head);
     out.big("first", head.first);
     out.big("next", next);
+    counted.into_iter().for_each(|counted| out.big("counted", counted));
+}
+
+#[cold]
+fn summary<F: Fields + ?Sized>(out: &mut F, summary: &Summary, all: &[Totals]) {
+    out.big("seq", summary.seq);
+    out.big("counted", summary.counted);
+    op(out, summary.at);
+    out.objects("messages", summary.messages(all), |out, totals| {
+        out.big("seq", totals.message);
+        out.big("as_of", totals.as_of);
+        out.objects("reactions", &totals.reactions, |out, reaction| {
+            out.text("emoji", &reaction.emoji);
+            out.number("count", reaction.count.into());
+        });
+    });
+
+    if summary.members_changed {
+        out.flag("members_changed", true);
+    }
+    if summary.stale > 0 {
+        out.big("stale", summary.stale);
+    }
 }
 
 fn room_head<F: Fields + ?Sized>(out: &mut F, shard: ShardId, outcome: &Outcome) {

@@ -185,19 +185,31 @@ fn websocket(out: &mut [u8], first: u8) -> &[u8] {
     }
 }
 
-/// An entry has the default type. Its `id`, and that of `subscribe`, is the position to resume from.
+/// An entry has the default type. Its `id`, and that of `subscribe` and `summary`, is the position to resume from.
 fn server_sent_event(out: &mut Vec<u8>, output: &Output<'_>, cluster: ClusterId) {
-    if !matches!(output, Output::Push(_, Push::Event(..))) {
+    if !matches!(output, Output::Push(_, Push::Event(..) | Push::EventAfter(..))) {
         text::print(out, format_args!("event: {}\n", fields::name(output)));
     }
-    let position = match output {
-        Output::Push(_, Push::Event(_, message)) => Some((message.seq, message.epoch)),
-        Output::Reply(.., Reply::Subscribed { head, next, .. }) => Some((next.saturating_sub(1), head.epoch)),
-        _ => None,
+
+    let mut write_id = |seq: u64, epoch: u64, counted: Option<u64>| {
+        text::print(out, format_args!("id: {seq}-{epoch}-{:032x}", cluster.0));
+        if let Some(counted) = counted.filter(|counted| *counted < seq) {
+            text::print(out, format_args!("-{counted}"));
+        }
+        out.push(b'\n');
     };
-    if let Some((seq, epoch)) = position {
-        text::print(out, format_args!("id: {seq}-{epoch}-{:032x}\n", cluster.0));
+    match *output {
+        Output::Push(_, Push::Event(_, entry)) => write_id(entry.seq, entry.epoch, None),
+        Output::Push(_, Push::EventAfter(_, entry, counted)) => {
+            write_id(entry.seq, entry.epoch, Some(counted))
+        }
+        Output::Push(_, Push::Summary(it, _)) => write_id(it.seq, it.epoch, Some(it.counted)),
+        Output::Reply(.., Reply::Subscribed { head, next, counted, .. }) => {
+            write_id(next.saturating_sub(1), head.epoch, *counted);
+        }
+        _ => {}
     }
+
     let start = out.len();
     let Ok(()) = json::object(out, |out| fields::content(out, output));
     // A body may have line breaks between its tokens.

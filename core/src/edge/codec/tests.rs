@@ -196,9 +196,12 @@ fn a_stored_body_that_is_not_json_becomes_a_protobuf_error() {
 fn other_server_sent_events_are_named_and_errors_stay_json() {
     let event = |output| record(Encoding::EventStream, output);
     let head = &AnswerHead { epoch: 2, ..AnswerHead::decode(&mut Reader::new(&[0; 128])).unwrap() };
-    let reply = Reply::Subscribed { room: "r", head, next: 1, at: ShardOp(FIRST_SHARD, 9) };
+    let reply = Reply::Subscribed { room: "r", head, next: 1, counted: None, at: ShardOp(FIRST_SHARD, 9) };
     assert!(event(Output::Reply(2, Method::Subscribe, &reply)).1.starts_with("event: subscribe\nid: 0-2-0"));
-    assert_eq!(event(Output::Push("r", Push::Live { seq: 3 })).1, "event: live\ndata: {\"seq\":\"3\"}\n\n");
+    assert_eq!(
+        event(Output::Push("r", Push::Live { seq: 3, at: None })).1,
+        "event: live\ndata: {\"seq\":\"3\"}\n\n"
+    );
     let (is_error, json) = event(Output::Error(1, &Refusal::bad_id(), None));
     assert!(is_error && json.starts_with(r#"{"id":1,"error":{"code":"#), "{json}");
     let heartbeat = Record { is_error: false, payload: b":\n\n" };

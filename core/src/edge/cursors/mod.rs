@@ -1,14 +1,19 @@
 //! A client's positions in its rooms. They are records that its connection stores and `fanout` advances.
 
+mod pace;
 mod pages;
 mod position;
+mod summary;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::num::NonZeroU64;
 
+pub(crate) use self::pace::{Allowance, QUIET_PAUSE};
 use self::pages::CountedPages;
 pub(crate) use self::position::PositionCheck;
+pub(crate) use self::summary::{Owed, OwedTotals, Recount, SummaryCursor, is_minor, owner_of};
+use crate::edge::api::PresenceMode;
 use crate::types::{Instant, ShardId};
 
 /// Messages per page while catching up.
@@ -56,6 +61,8 @@ pub(crate) struct Subscription {
     pub(crate) presence: PresenceCursor,
     /// The version of the next read marker to send, if it wants them.
     pub(crate) markers: Option<NonZeroU64>,
+    /// Present if it gets summaries in place of other users' minor entries.
+    pub(crate) summary: Option<Box<SummaryCursor>>,
     /// The room's epoch, once it is open.
     pub(crate) epoch: u64,
     /// The op of its last page, at which the shard allowed the user to read the room.
@@ -92,7 +99,7 @@ impl Subscription {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PresenceCursor {
     pub(crate) version: u64,
-    pub(crate) wants_counts: bool,
+    pub(crate) mode: PresenceMode,
     /// The last count sent, while the subscription receives only counts.
     pub(crate) count: Option<u32>,
 }

@@ -42,7 +42,9 @@ impl Fanout<'_> {
         for _ in in_flight..PAGES {
             let Some(mut client) = self.connections.get_mut(&connection) else { return true };
             let Some(index) = client.cursors.next_to_read(self.upstream.id) else { return true };
-            let Subscription { room: at, next: from, state, .. } = client.cursors.subscriptions[index];
+            let subscription = &client.cursors.subscriptions[index];
+            let Subscription { room: at, state, .. } = *subscription;
+            let from = subscription.recount().map_or(subscription.next, |recount| recount.next);
             let limit = if let SubscriptionState::Opening { limit, .. } = state { limit } else { CATCH_UP };
             let room = self.rooms.get(at).expect("it has a subscriber");
             let query = Query::History { tenant: room.tenant, room: &room.name, from, limit };
@@ -120,7 +122,12 @@ impl Fanout<'_> {
             (Ok(false), _) => return self.connections.touch(connection),
             _ => subscription.asked = false,
         }
-        let Subscription { state, mut next, thread, .. } = *subscription;
+        if self.on_recount_page(connection, at, &answer) {
+            return;
+        }
+
+        let Some(subscription) = self.connections.subscription(connection, at) else { return };
+        let Subscription { state, mut next, .. } = *subscription;
         let is_replaced = subscription.is_open() && head.epoch != subscription.epoch;
         let was_unconfirmed = subscription.confirmed < self.upstream.feed.jumped_to();
         (subscription.epoch, subscription.confirmed) = (head.epoch, commit);
@@ -143,14 +150,9 @@ impl Fanout<'_> {
         }
         let Some(mut client) = self.connections.get_mut(&connection) else { return };
         client.cursors.lags_presence |= was_unconfirmed;
-        for message in answer.entries() {
-            if message.seq == next && concerns(thread, &message) {
-                let push = Push::Event(self.upstream.id, &message);
-                self.connections.push(self.env, connection, message.room, push);
-                self.env.stats.deliveries += 1;
-            }
-            next += u64::from(message.seq == next);
-        }
+        let next = self.deliver_page(connection, at, next, &answer);
+        self.summarize_page(connection, at, &answer);
+
         let room = self.rooms.get(at).filter(|room| room.epoch == head.epoch);
         let seen = room.map_or(0, |room| room.seen).max(head.head);
         let Some(subscription) = self.connections.subscription(connection, at) else { return };
@@ -158,19 +160,37 @@ impl Fanout<'_> {
         // A page older than the feed's last jump does not cover the skipped ops. Example: a page is requested
         // at op 150, the feed jumps from 160 to 191, and the page arrives as of op 155 with head 84. Going live
         // now would miss messages 85 to 100, which were in the skipped ops.
-        if next > seen && commit >= self.upstream.feed.jumped_to() {
+        if next > seen && commit >= self.upstream.feed.jumped_to() && subscription.recount().is_none() {
             subscription.state = SubscriptionState::Live;
             subscription.live_since = self.env.now.mono;
-            self.connections.push(self.env, connection, &self.rooms.name(at), Push::Live { seq: next - 1 });
+            let live = subscription.live_push(commit);
+            self.connections.push(self.env, connection, &self.rooms.name(at), live);
         } else {
             subscription.state = SubscriptionState::CatchingUp;
             self.connections.touch(connection);
         }
     }
 
+    /// Delivers a page's entries from `next` on. Returns the sequence after them.
+    fn deliver_page(&mut self, connection: ConnectionId, at: usize, mut next: u64, page: &Answer<'_>) -> u64 {
+        for entry in page.entries() {
+            let Some(subscription) = self.connections.subscription(connection, at) else { break };
+            if entry.seq == next && concerns(subscription.thread, &entry) && subscription.admit(&entry) {
+                let push = Push::event(self.upstream.id, &entry, subscription.counted());
+                self.connections.push(self.env, connection, entry.room, push);
+                self.env.stats.deliveries += 1;
+            }
+            next += u64::from(entry.seq == next);
+        }
+        next
+    }
+
     fn confirm_subscription(&mut self, to: ReplyTo, room: usize, next: u64, head: &AnswerHead) {
         let at = self.connections[&to.connection].floors.at(self.upstream.id);
-        let reply = Reply::Subscribed { room: &self.rooms.name(room), head, next, at };
+        let subscription =
+            self.connections.subscription(to.connection, room).filter(|it| it.summary.is_some());
+        let counted = subscription.map(|it| it.counted().unwrap_or(next - 1));
+        let reply = Reply::Subscribed { room: &self.rooms.name(room), head, next, counted, at };
         self.connections.reply(self.env, to, &reply);
         self.begin_presence(to.connection, room);
     }

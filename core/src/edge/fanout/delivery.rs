@@ -7,11 +7,12 @@
 use alloc::vec::Vec;
 
 use super::Fanout;
+use super::summaries::counted_in_id;
 use crate::chat::erased_seq;
 use crate::edge::api::Push;
 use crate::edge::codec::Format;
 use crate::edge::connections::share;
-use crate::edge::cursors::SubscriptionState;
+use crate::edge::cursors::{SubscriptionState, is_minor};
 use crate::pool::SharedBuffer;
 use crate::types::ConnectionId;
 use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE};
@@ -93,14 +94,33 @@ impl Fanout<'_> {
         };
         let burst = take_burst(first, events, self.burst_max());
         let entries = if burst.is_empty() { core::slice::from_ref(&first) } else { &burst[..] };
-        self.rooms.get_mut(at).expect("found").see(burst.last().unwrap_or(&first));
+        let room = self.rooms.get_mut(at).expect("found");
+        room.see(burst.last().unwrap_or(&first));
 
+        if room.summaries.is_none() {
+            self.deliver_to_all(at, entries, op);
+            return burst;
+        }
+        for part in entries.chunk_by(|one, next| is_minor(one) == is_minor(next)) {
+            if !self.summarize(at, part, op) {
+                self.deliver_to_all(at, part, op);
+            }
+        }
+        burst
+    }
+
+    fn deliver_to_all(&mut self, at: usize, entries: &[Entry<'_>], op: u64) {
         if self.is_sliced(at) {
             entries.iter().for_each(|entry| self.queue_entry(at, entry, op));
         } else {
             self.visit_all(at, |fanout, to| fanout.deliver_to(at, to, entries, op, &mut Encoded::default()));
         }
-        burst
+    }
+
+    /// Delivers entries to a few subscribers, ahead of any pass.
+    pub(super) fn deliver_early(&mut self, at: usize, to: &[ConnectionId], entries: &[Entry<'_>], op: u64) {
+        self.deliver_queued(at, to);
+        self.deliver_to(at, to, entries, op, &mut Encoded::default());
     }
 
     /// A burst counts as one message against a send queue, so it must be small beside that.
@@ -156,11 +176,21 @@ impl Fanout<'_> {
         let (budget, shard, mut is_done) =
             (self.env.config.limits.send_queue as usize, self.upstream.id, true);
         let mut frames = core::mem::take(&mut self.rooms.scratch);
+        let room = self.rooms.get(at).expect("it has subscribers");
+        let has_minor = room.summaries.is_some() && burst.iter().any(|entry| is_minor(entry));
         for connection in to {
             let Some(mut client) = self.connections.get_mut(connection) else { continue };
             let (format, has_space) = (client.format(), client.queued() < budget);
             let live = client.subscription(at).filter(|it| it.state == SubscriptionState::Live);
             let Some(subscription) = live else { continue };
+            room.skip_minor(subscription);
+            if subscription.epoch == burst[0].epoch && subscription.next >= burst[0].seq + burst.len() as u64
+            {
+                continue;
+            }
+
+            let differs = subscription.summary.is_some()
+                && (has_minor || counted_in_id(subscription, format).is_some());
             let is_next = (subscription.epoch, subscription.next) == (burst[0].epoch, burst[0].seq);
             let encode = || {
                 frames.clear();
@@ -171,7 +201,7 @@ impl Fanout<'_> {
                 let fits = frames.len() <= BYTES_MAX && self.env.pool.has_plenty(frames.len(), 1);
                 share(fits.then_some(&frames)?, &self.env.pool)
             };
-            let takes_all = is_next && has_space && subscription.thread == 0;
+            let takes_all = is_next && has_space && subscription.thread == 0 && !differs;
             let Some(Some(bytes)) = takes_all.then(|| &*encoded[format.index()].get_or_insert_with(encode))
             else {
                 is_done = false;
@@ -195,23 +225,29 @@ impl Fanout<'_> {
         op: u64,
         encoded: &mut EntryBuffers,
     ) {
+        let room = self.rooms.get(at).expect("it has subscribers");
         let shard = self.upstream.id;
         let budget = self.env.config.limits.send_queue as usize;
         for connection in to {
             let Some(mut client) = self.connections.get_mut(connection) else { continue };
             let (format, queued) = (client.format(), client.queued());
             let Some(subscription) = client.subscription(at) else { continue };
+            room.skip_minor(subscription);
             let (position, cursor) = ((message.epoch, message.seq), (subscription.epoch, subscription.next));
             if subscription.state != SubscriptionState::Live || position < cursor {
                 continue;
             }
-            if position == cursor && !concerns(subscription.thread, message) {
+            if position == cursor && !(concerns(subscription.thread, message) && subscription.admit(message))
+            {
                 subscription.next += 1;
                 continue;
             }
-            let slot = &mut encoded[format.index()];
+
+            let counted = counted_in_id(subscription, format);
+            let mut unshared = None;
+            let slot = if counted.is_some() { &mut unshared } else { &mut encoded[format.index()] };
             if slot.is_none() {
-                let frame = self.env.encoder.push(format, message.room, Push::Event(shard, message));
+                let frame = self.env.encoder.push(format, message.room, Push::event(shard, message, counted));
                 *slot = share(frame, &self.env.pool);
                 self.env.is_short |= slot.is_none();
             }

@@ -16,6 +16,7 @@ use alloc::vec::Vec;
 use litemap::LiteMap;
 
 use self::round::Round;
+use super::Rooms;
 use crate::edge::api::{Push, Right};
 use crate::edge::auth::User;
 use crate::edge::config::GATHER;
@@ -507,10 +508,12 @@ impl Inboxes {
         tenant.owe_ended_listings(user, owed);
     }
 
+    /// Returns the number of rooms that it has pushed or postponed.
     fn push_to(
         &self,
         env: &mut Env,
         connections: &mut Connections,
+        subscribed: &Rooms,
         connection: ConnectionId,
         rooms: &mut BTreeSet<Name>,
     ) -> u32 {
@@ -525,18 +528,37 @@ impl Inboxes {
         let (space, now) =
             ((env.config.limits.send_queue as usize / 2).saturating_sub(client.queued()), env.now.wall.0);
         let count = if has_buffers { rooms.len().min(PUSHES_MAX).min(space.div_ceil(400)) } else { 0 };
-        let next = core::iter::from_fn(|| rooms.pop_first()).take(count);
-        for room in next {
+
+        let mut postponed = Vec::new();
+        let mut taken = 0;
+        while taken - postponed.len() < count
+            && let Some(room) = rooms.pop_first()
+        {
+            taken += 1;
             if room.is_empty() {
                 connections.push(env, connection, "", Push::BlocksChanged);
             } else if user.may(&room, Right::Read) {
                 let (state, badge) =
                     self.tenants.get(&user.tenant).and_then(|it| it.shown(&user.name, &room)).unzip();
-                let push = Push::RoomChanged { state: state.as_ref(), badge: badge.unwrap_or_default(), now };
-                connections.push(env, connection, &room, push);
+                let badge = badge.unwrap_or_default();
+                let mut client = connections.get_mut(&connection).expect("found");
+                if subscribed.admit_room_changed(
+                    &mut client,
+                    &room,
+                    state.unwrap_or_default(),
+                    badge,
+                    env.now.mono,
+                ) {
+                    let push = Push::RoomChanged { state: state.as_ref(), badge, now };
+                    connections.push(env, connection, &room, push);
+                } else {
+                    postponed.push(room);
+                }
             }
         }
-        count as u32
+
+        rooms.extend(postponed);
+        taken as u32
     }
 }
 

@@ -13,7 +13,7 @@ use super::rooms::{Room, Rooms};
 use crate::edge::api::Push;
 use crate::edge::config::GATHER;
 use crate::edge::connections::Connections;
-use crate::edge::cursors::SubscriptionState;
+use crate::edge::cursors::{Allowance, SubscriptionState};
 use crate::edge::env::Env;
 use crate::types::{ConnectionId, Instant, ShardId};
 use crate::wire::rooms::ShardEvent;
@@ -166,16 +166,22 @@ impl MarkerLog {
         if subscription.state != SubscriptionState::Live {
             return true;
         }
+
+        let mut allow =
+            |wanted| subscription.summary.as_mut().map_or(wanted, |it| it.markers.take(wanted, env.now.mono));
         if cursor.get() <= self.dropped.0 && confirmed < self.dropped.1 {
-            subscription.state = SubscriptionState::CatchingUp;
-            client.touch();
+            // The `live` that follows stands for a second's markers.
+            if allow(Allowance::PER_SECOND) > 0 {
+                subscription.state = SubscriptionState::CatchingUp;
+                client.touch();
+            }
             return true;
         }
         let owed =
             &self.items[self.items.partition_point(|item| item.version < cursor || item.op <= confirmed)..];
         let count = owed.len().min(SUBSCRIBER_MAX).min(space.div_ceil(PUSH_BYTES));
         let count =
-            if env.pool.has_plenty(GATHER, (count * PUSH_BYTES).div_ceil(GATHER)) { count } else { 0 };
+            if env.pool.has_plenty(GATHER, (count * PUSH_BYTES).div_ceil(GATHER)) { allow(count) } else { 0 };
         subscription.markers = Some(owed.get(count).map_or(self.next_version, |item| item.version));
         let own = client.user().map(|user| user.name.clone()).unwrap_or_default();
         for Item { user, seq, .. } in owed[..count].iter().filter(|item| *item.user != *own) {

@@ -14,6 +14,7 @@ mod presence;
 mod rooms;
 mod signals;
 mod subscriptions;
+mod summaries;
 
 pub(crate) use self::inbox::Inboxes;
 pub use self::presence::PRESENCE_COUNTS_ABOVE;

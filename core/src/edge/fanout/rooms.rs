@@ -10,6 +10,7 @@ use litemap::LiteMap;
 use super::markers::{MarkerLog, Markers};
 use super::passes::{Passes, RoomQueue};
 use super::presence::{Presence, RoomPresence};
+use super::summaries::{Summaries, SummaryTimers};
 use crate::edge::connections::Connection;
 use crate::edge::cursors::Subscription;
 use crate::types::{ConnectionId, ShardId, TenantId};
@@ -26,6 +27,10 @@ pub(crate) struct Room {
     pub(super) seen: u64,
     pub(super) subscribers: Vec<ConnectionId>,
     pub(super) presence: RoomPresence,
+    /// The number of subscribers that get presence pushes.
+    pub(super) presence_followers: u32,
+    /// It exists once a subscriber has asked for counts of reactions.
+    pub(super) summaries: Option<Box<Summaries>>,
     /// It exists once a subscriber has asked for them.
     pub(super) markers: Option<Box<MarkerLog>>,
     /// It exists once the room has had more subscribers than one slice.
@@ -47,6 +52,7 @@ pub(crate) struct Rooms {
     free: Vec<usize>,
     pub(super) presence: Presence,
     pub(super) markers: Markers,
+    pub(super) summary_timers: SummaryTimers,
     pub(super) passes: Passes,
     /// A reusable buffer for the frames of a burst.
     pub(super) scratch: Vec<u8>,
@@ -117,6 +123,8 @@ impl Rooms {
             seen: 0,
             subscribers: Vec::new(),
             presence,
+            presence_followers: 0,
+            summaries: None,
             markers: None,
             queue: None,
         };

@@ -100,10 +100,11 @@ struct Arrived {
 #[derive(Debug, Default)]
 pub(super) struct QueuedSignals {
     bytes: Vec<u8>,
+    count: usize,
     /// When the first was added.
     since: Option<Instant>,
-    /// `None` if the pool had no buffer.
-    encoded: LiteMap<Format, Option<SharedBuffer>>,
+    /// By the format and the number of signals. `None` if the pool had no buffer.
+    encoded: LiteMap<(Format, usize), Option<SharedBuffer>>,
 }
 
 impl QueuedSignals {
@@ -112,6 +113,7 @@ impl QueuedSignals {
         for signal in signals {
             if self.bytes.len() < ROOM_TURN_MAX {
                 signal.encode(&mut self.bytes).expect("a Vec is never full");
+                self.count += 1;
             }
         }
     }
@@ -287,7 +289,7 @@ impl Fanout<'_> {
     }
 
     pub(super) fn push_signals(&mut self, at: usize, to: &[ConnectionId], signals: &mut QueuedSignals) {
-        let QueuedSignals { bytes: signals, since: Some(since), encoded } = signals else { return };
+        let QueuedSignals { bytes: signals, count, since: Some(since), encoded } = signals else { return };
         for connection in to {
             let Some(mut client) = self.connections.get_mut(connection) else { continue };
             // A later subscriber may be in a new room of the same name.
@@ -297,11 +299,20 @@ impl Fanout<'_> {
             if !is_live || !keeps_up || client.transport() != Transport::WebSocket {
                 continue;
             }
+
+            let cursor = client.subscription(at).and_then(|one| one.summary.as_mut());
+            let count = cursor.map_or(*count, |cursor| cursor.signals.take(*count, self.env.now.mono));
+            if count == 0 {
+                continue;
+            }
+
             let format = client.format();
             let encode = || {
                 let mut frames = Vec::new();
                 let mut reader = Reader::new(signals);
-                while let Ok(Signal { room, user, body, .. }) = Signal::decode(&mut reader) {
+                for _ in 0..count {
+                    let Signal { room, user, body, .. } =
+                        Signal::decode(&mut reader).expect("this edge encoded it");
                     let push = self.env.encoder.push(format, room, Push::Signal { user, body });
                     if frames.len() + push.len() > ROOM_TURN_MAX {
                         break;
@@ -310,7 +321,7 @@ impl Fanout<'_> {
                 }
                 self.env.pool.has_plenty(frames.len(), 1).then(|| share(&frames, &self.env.pool)).flatten()
             };
-            if let Some(bytes) = encoded.entry(format).or_insert_with(encode) {
+            if let Some(bytes) = encoded.entry((format, count)).or_insert_with(encode) {
                 client.share_batch(self.env, bytes);
             }
         }

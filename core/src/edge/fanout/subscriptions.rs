@@ -3,8 +3,10 @@
 use alloc::boxed::Box;
 
 use super::Fanout;
-use crate::edge::api::{Push, Refusal, Reply, ReplyTo, Served, Since};
-use crate::edge::cursors::{CATCH_UP, PositionCheck, PresenceCursor, Subscription, SubscriptionState};
+use crate::edge::api::{PresenceMode, Push, Refusal, Reply, ReplyTo, Served, Since, SubscribeOptions};
+use crate::edge::cursors::{
+    CATCH_UP, PositionCheck, PresenceCursor, Subscription, SubscriptionState, SummaryCursor,
+};
 use crate::edge::upstream::Purpose;
 use crate::errors::ErrorCode;
 use crate::types::ConnectionId;
@@ -13,16 +15,14 @@ use crate::wire::filter::FilterKey;
 /// Where a subscription starts, and what it follows.
 pub(crate) struct NewSubscription {
     pub(crate) since: Since,
-    pub(crate) thread: u64,
-    pub(crate) wants_counts: bool,
-    pub(crate) wants_markers: bool,
+    pub(crate) options: SubscribeOptions,
     /// The check that its position needs, or why that position is refused.
     pub(crate) check: Result<Option<Box<PositionCheck>>, Refusal>,
 }
 
 impl NewSubscription {
     pub(crate) fn from_now() -> Self {
-        Self { since: Since::Now, thread: 0, wants_counts: false, wants_markers: false, check: Ok(None) }
+        Self { since: Since::Now, options: SubscribeOptions::default(), check: Ok(None) }
     }
 }
 
@@ -31,7 +31,8 @@ impl Fanout<'_> {
     /// when that page arrives.
     pub(crate) fn subscribe(&mut self, to: ReplyTo, name: &str, new: NewSubscription) -> Served {
         let mut client = self.connections.get_mut(&to.connection).ok_or(ErrorCode::NotConnected)?;
-        let tenant = client.user().ok_or(ErrorCode::NotConnected)?.tenant;
+        let user = client.user().ok_or(ErrorCode::NotConnected)?;
+        let tenant = user.tenant;
         let (shard, others) = (self.upstream.id, client.cursors.subscriptions.len());
         if !crate::chat::is_room_id(name) {
             return Err(ErrorCode::RoomNameInvalid.into());
@@ -48,8 +49,20 @@ impl Fanout<'_> {
             Since::Last(last) => (0, 0, last),
             Since::Position { seq, epoch, .. } => (seq.saturating_add(1), epoch.unwrap_or(0), CATCH_UP),
         };
+
+        let options = new.options;
+        let position = next.saturating_sub(1);
+        let counted = options.counted.unwrap_or(position);
+        let summary =
+            options.wants_summaries.then(|| Box::new(SummaryCursor::new(&user.name, position, counted)));
+
         let room = self.rooms.find_or_make(tenant, name, shard, self.upstream.feed.last_seen());
         self.upstream.interest.want(FilterKey::room(tenant, name));
+        self.rooms.enter_summaries(room, to.connection, summary.as_ref().map(|cursor| cursor.user));
+        if options.presence != PresenceMode::None {
+            self.rooms.get_mut(room).expect("it was made").presence_followers += 1;
+        }
+
         // Most connections have one subscription, and `push` would allocate space for four.
         client.cursors.subscriptions.reserve_exact(usize::from(others == 0));
         client.cursors.subscriptions.push(Subscription {
@@ -60,11 +73,12 @@ impl Fanout<'_> {
             state: SubscriptionState::Opening { id: to.id, epoch, limit },
             live_since: self.env.now.mono,
             asked: false,
-            presence: PresenceCursor { wants_counts: new.wants_counts, ..PresenceCursor::default() },
-            markers: new.wants_markers.then(|| self.rooms.follow_markers(room)),
+            presence: PresenceCursor { mode: options.presence, ..PresenceCursor::default() },
+            markers: options.wants_markers.then(|| self.rooms.follow_markers(room)),
+            summary,
             epoch: 0,
             confirmed: 0,
-            thread: new.thread,
+            thread: options.thread,
             check,
         });
         client.touch();
@@ -100,7 +114,12 @@ impl Fanout<'_> {
         let Some(index) = client.cursors.subscriptions.iter().position(|one| one.room == room) else {
             return;
         };
-        let Subscription { slot, asked, .. } = client.cursors.subscriptions.remove(index);
+        let Subscription { slot, asked, presence, summary, .. } = client.cursors.subscriptions.remove(index);
+        self.rooms.leave_summaries(room, connection, summary.map(|cursor| cursor.user));
+        if presence.mode != PresenceMode::None {
+            self.rooms.get_mut(room).expect("it has a subscriber").presence_followers -= 1;
+        }
+
         if asked {
             self.upstream.reads.forget_page(connection, room);
         }

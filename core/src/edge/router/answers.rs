@@ -141,6 +141,9 @@ impl Edge {
             }
             (Purpose::Memberships, answer) => inboxes.on_page(upstream, &read.query, answer),
             (Purpose::Roster { room }, answer) => self.fanout(shard).on_roster_page(room, answer),
+            (Purpose::Totals { room, round, index }, answer) => {
+                self.fanout(shard).on_totals(room, round, index, answer);
+            }
             (Purpose::Webhook(hook, it), answer) => {
                 self.sender(shard).on_answer(hook, it, &read.query, answer);
             }

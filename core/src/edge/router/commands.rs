@@ -115,13 +115,9 @@ impl Edge {
                     "a subscription needs a WebSocket or an event stream",
                 ))
             }
-            Request::Subscribe { since, thread, wants_counts, wants_markers } => {
+            Request::Subscribe { since, options } => {
                 let check = self.shards.position_check(&self.env, (user.tenant, shard), &since);
-                self.fanout(shard).subscribe(
-                    to,
-                    room,
-                    NewSubscription { since, thread, wants_counts, wants_markers, check },
-                )
+                self.fanout(shard).subscribe(to, room, NewSubscription { since, options, check })
             }
             Request::Unsubscribe => self.fanout(shard).leave(to, room),
             Request::Signal { body } => self.signal(shard, to, user, room, body),

@@ -7,7 +7,9 @@
 use alloc::sync::Arc;
 
 use super::Edge;
-use crate::edge::api::{Command, Method, Notice, Output, Refusal, ReplyTo, Request, Served, Since};
+use crate::edge::api::{
+    Command, Method, Notice, Output, Refusal, ReplyTo, Request, Served, Since, SubscribeOptions,
+};
 use crate::edge::auth::User;
 use crate::edge::codec::line::{self, LineCommand};
 use crate::edge::connections::{Connection, LineState};
@@ -177,8 +179,7 @@ impl Edge {
 
     /// Opens the room. The subscription follows when the shard has answered.
     fn join(&mut self, connection: ConnectionId, room: &str, leaves: bool) -> Served {
-        let subscribe =
-            Request::Subscribe { since: Since::Now, thread: 0, wants_counts: false, wants_markers: false };
+        let subscribe = Request::Subscribe { since: Since::Now, options: SubscribeOptions::default() };
         let (user, shard) = self.admit(connection, &mut Command::new(Method::Subscribe, room, subscribe))?;
         let previous = self.current_room(connection).filter(|previous| leaves && **previous != *room);
         let is_joined = self.rooms.subscription(&self.connections[&connection], room).is_some();

@@ -92,7 +92,7 @@ impl Edge {
     }
 
     fn push_inboxes(&mut self, shard: ShardId) {
-        self.shards.get_mut(shard).inboxes.push(&mut self.env, &mut self.connections);
+        self.shards.get_mut(shard).inboxes.push(&mut self.env, &mut self.connections, &self.rooms);
     }
 
     /// Continues with a client that is behind on presence, and requests its next pages from each of their shards.
@@ -134,6 +134,7 @@ impl Edge {
             self.polls.deadline(),
             self.deletions.deadline(),
             self.rooms.markers_due(),
+            self.rooms.summaries_due(),
         ];
         deadlines.into_iter().flatten().fold(self.sweep_at, Instant::min)
     }
@@ -190,6 +191,9 @@ impl Edge {
         self.advance_due_polls();
         self.deleter().run();
         self.rooms.push_markers(&mut self.env, &mut self.connections);
+        while let Some((shard, room)) = self.rooms.next_to_summarize(now) {
+            self.fanout(shard).continue_summaries(room);
+        }
         while let Some(gather) = self.gathers.overdue(now) {
             self.shards.forget_reads(&|_, purpose| purpose == Purpose::Rooms { gather });
             self.end_gather(gather);

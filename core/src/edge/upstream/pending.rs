@@ -95,6 +95,12 @@ pub(crate) enum Purpose {
     Roster {
         room: usize,
     },
+    /// The reactions to one of the messages of a round of summaries.
+    Totals {
+        room: usize,
+        round: u64,
+        index: usize,
+    },
     /// A read for the webhook with this number.
     Webhook(u32, WebhookRead),
     /// Learns the shard's commit number for the suspended reads.

@@ -596,6 +596,10 @@ pub struct SubscribeRequest {
     pub thread: ::core::option::Option<u64>,
     #[prost(bool, optional, tag = "6")]
     pub markers: ::core::option::Option<bool>,
+    #[prost(string, optional, tag = "7")]
+    pub reactions: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "8")]
+    pub counted: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Position {
@@ -1129,6 +1133,8 @@ pub struct Subscription {
     pub op: u64,
     #[prost(uint32, tag = "6")]
     pub shard: u32,
+    #[prost(uint64, optional, tag = "7")]
+    pub counted: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Applied {
@@ -1221,7 +1227,7 @@ pub struct DeletionStatus {
 pub struct Push {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
-    #[prost(oneof = "push::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "push::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub kind: ::core::option::Option<push::Kind>,
 }
 /// Nested message and enum types in `Push`.
@@ -1248,6 +1254,8 @@ pub mod push {
         Marker(super::Marker),
         #[prost(message, tag = "11")]
         BlocksChanged(super::Empty),
+        #[prost(message, tag = "12")]
+        Summary(super::Summary),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1313,10 +1321,47 @@ pub struct Reaction {
     #[prost(bool, tag = "3")]
     pub own: bool,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Summary {
+    #[prost(uint64, tag = "1")]
+    pub seq: u64,
+    #[prost(uint64, tag = "2")]
+    pub counted: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub messages: ::prost::alloc::vec::Vec<MessageTotals>,
+    #[prost(bool, optional, tag = "4")]
+    pub members_changed: ::core::option::Option<bool>,
+    #[prost(uint64, optional, tag = "5")]
+    pub stale: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "6")]
+    pub op: u64,
+    #[prost(uint32, tag = "7")]
+    pub shard: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MessageTotals {
+    #[prost(uint64, tag = "1")]
+    pub seq: u64,
+    #[prost(uint64, tag = "2")]
+    pub as_of: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub reactions: ::prost::alloc::vec::Vec<ReactionTotal>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReactionTotal {
+    #[prost(string, tag = "1")]
+    pub emoji: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub count: u32,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Live {
     #[prost(uint64, tag = "1")]
     pub seq: u64,
+    #[prost(uint64, optional, tag = "2")]
+    pub op: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "3")]
+    pub shard: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Resync {
@@ -1774,7 +1819,7 @@ source!(ReadRequest: room seq epoch);
 source!(PresenceRequest: room after limit floors consistency);
 source!(ReceiptRequest: room seq floors consistency epoch);
 source!(ChangesRequest: after prefix limit wait_ms global);
-source!(SubscribeRequest: room since last presence thread markers);
+source!(SubscribeRequest: room since last presence thread markers reactions counted);
 source!(Position: epoch seq chain cluster);
 source!(UnsubscribeRequest: room);
 source!(SignalRequest: room body);
@@ -1810,7 +1855,7 @@ target!(Page: messages epoch first head chain older newer thread from to op shar
 target!(Thread: parent first head);
 target!(SignedReceipt: cluster shard tenant room epoch seq chain signatures);
 target!(ReplicaSignature: replica key signature);
-target!(Subscription: epoch first head next op shard);
+target!(Subscription: epoch first head next op shard counted);
 target!(Applied: op shard index);
 target!(Profile: user name avatar meta);
 target!(ProfilePage: users more op shard);
@@ -1828,11 +1873,15 @@ target!(Push: room; kind push::Kind,
     room_changed RoomChanged
     going_away GoingAway
     marker Marker
-    blocks_changed BlocksChanged);
+    blocks_changed BlocksChanged
+    summary Summary);
 target!(Event: seq epoch op shard index time author key kind chain salt content_type body parent thread_seq replies last_reply erased content edited reactions origin);
 target!(Edited: seq time);
 target!(Reaction: emoji count own);
-target!(Live: seq);
+target!(Summary: seq counted messages members_changed stale op shard);
+target!(MessageTotals: seq as_of reactions);
+target!(ReactionTotal: emoji count);
+target!(Live: seq op shard);
 target!(Resync: code name first);
 target!(PresenceChange: user present);
 target!(PresenceCount: users counts_only);

@@ -98,12 +98,13 @@ pub fn encode_erasure(erase: Erase<'_>, entry: &MessageEvent<'_>, out: &mut Vec<
     Guarded { terms: None, guard, command: Command::Erase(erase).into() }.encode(out)
 }
 
-/// The texts in the body of a reaction or of a change of settings.
+/// The texts in the body of a reaction, or of a change of settings or of a member.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Texts<'a> {
     pub(crate) emoji: Option<Cow<'a, str>>,
     remove: bool,
+    pub(crate) user: Option<Cow<'a, str>>,
     pub(crate) title: Option<Cow<'a, str>>,
     #[serde(borrow)]
     pub(crate) meta: Option<&'a RawValue>,

@@ -9,6 +9,7 @@
 //! | `generator` | the choice of calls, from the method table |
 //! | `auditor` | the order of a round's writes, and the states that a read may have seen |
 //! | `streams` | subscriptions, signals and the other pushes of a connection |
+//! | `summaries` | the totals and positions that replace reactions |
 //! | `writes`, `reads` | each method's refusals, effect and reply |
 //! | `changes` | the copies that consumers of the change stream build |
 //! | `people` | profiles, blocks, reports, exports and deletions |
@@ -41,6 +42,7 @@ mod request;
 mod shards;
 mod state;
 mod streams;
+mod summaries;
 mod tables;
 mod terminal;
 #[cfg(test)]

@@ -47,6 +47,8 @@ fn check_members(call: &Call, setup: &Setup, refusals: &mut Refusals) {
             refusals.when(call.is_set("until_message") && !call.is_set("hidden"), "malformed");
         }
         "subscribe" => {
+            let resumes_counts = call.gives("since") && call.text("reactions") == "counts";
+            refusals.when(call.gives("counted") && !resumes_counts, "malformed");
             refusals.when(call.gives("last") && (call.gives("since") || call.gives("thread")), "malformed");
         }
         "history" => {

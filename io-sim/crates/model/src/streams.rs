@@ -10,6 +10,7 @@ use crate::reads::{check_entry, check_extent, check_own_state};
 use crate::refusals::Refusals;
 use crate::shards::Versions;
 use crate::state::{ERASURE, Entry, MESSAGE, Room, State};
+use crate::summaries::Counts;
 use crate::{Verdict, Violation, require, terminal};
 
 #[derive(Debug, Default)]
@@ -25,6 +26,8 @@ pub(crate) struct Stream {
     pub(crate) signals: BTreeSet<String>,
     /// The highest marker that the client knows of each member, for the subscriptions that ask for them.
     markers: BTreeMap<String, BTreeMap<String, u64>>,
+    /// For the subscriptions that get summaries.
+    counts: BTreeMap<String, Counts>,
     pub(crate) is_owed_blocks: bool,
 }
 
@@ -33,14 +36,16 @@ pub(crate) struct Subscription {
     pub(crate) epoch: u64,
     pub(crate) next: u64,
     thread: Option<u64>,
+    wants_presence: bool,
     /// The client's floor when it subscribed.
     pub(crate) since: u64,
 }
 
 impl Subscription {
-    /// The entry that must be delivered next.
-    fn due<'a>(&self, room: &'a Room) -> Option<&'a Entry> {
+    /// The entry that must be delivered next. `arrived` is the sequence of the event that is being judged, or zero.
+    fn due<'a>(&self, room: &'a Room, counts: Option<&Counts>, arrived: u64) -> Option<&'a Entry> {
         let concerns = |entry: &&Entry| match (self.thread, entry.kind) {
+            _ if counts.is_some_and(|counts| counts.leaves_out(room, entry, arrived)) => false,
             (None, _) => true,
             (Some(thread), MESSAGE) => entry.parent == thread,
             (Some(thread), ERASURE) => entry.body.number("erased") >= thread,
@@ -71,7 +76,10 @@ pub(crate) fn judge_subscription(state: &State, call: &Call, outcome: &Result<Va
     let Some(result) = refusals.judge(outcome)? else { return Ok(()) };
     let first = check_extent(room, result)?;
     let newest = (room.head() + 1).saturating_sub(call.members.number("last")).max(first);
-    result.has("next", after.map_or(newest, |seq| seq + 1))
+    let position = after.unwrap_or(newest - 1);
+    let counted = call.number("counted").map_or(position, |counted| counted.min(position));
+    result.has("next", position + 1)?;
+    result.has("counted", (call.text("reactions") == "counts").then_some(counted))
 }
 
 impl Stream {
@@ -81,7 +89,16 @@ impl Stream {
 
     pub(crate) fn subscribed(&mut self, call: &Call, since: u64, result: &Value) {
         let (epoch, next, thread) = (result.number("epoch"), result.number("next"), call.number("thread"));
-        self.subscriptions.insert(call.room().into(), Subscription { epoch, next, thread, since });
+        let wants_presence = call.text("presence") != "none";
+        self.subscriptions
+            .insert(call.room().into(), Subscription { epoch, next, thread, wants_presence, since });
+
+        self.counts.remove(call.room());
+        if let Some(counted) = json::number(&result["counted"]) {
+            self.counts
+                .insert(call.room().into(), Counts::new(self.login.user(), thread.unwrap_or(0), counted));
+        }
+
         self.markers.remove(call.room());
         self.markers.extend(call.is_set("markers").then(|| (call.room().into(), BTreeMap::new())));
     }
@@ -107,10 +124,15 @@ impl Stream {
         let room = versions.last_of(name, subscription.epoch).expect("its subscription was judged");
         if let Some(event) = push.get("event").or(push.get("line")) {
             subscription.next = self.judge_event(versions, (name, room), subscription, event)? + 1;
+        } else if let Some(summary) = push.get("summary") {
+            subscription.next = self.judge_position(name, room, subscription, summary)? + 1;
+            self.check_access(versions, name, subscription, subscription.next - 1)?;
+            let counts = self.counts.get_mut(name).ok_or(Violation("it has not asked for counts".into()))?;
+            counts.judge(versions, name, room, summary)?;
+        } else if push.get("presence").or(push.get("presence_count")).is_some() {
+            require!(subscription.wants_presence, "it has asked for no presence");
         } else if let Some(live) = push.get("live") {
-            let seq = live.has_between("seq", subscription.next - 1, room.head())?;
-            require!(subscription.due(room).is_none_or(|entry| entry.seq > seq), "an entry was skipped");
-            subscription.next = seq + 1;
+            subscription.next = self.judge_position(name, room, subscription, live)? + 1;
             // A client now reads `members`.
             if let Some(known) = self.markers.get_mut(name) {
                 known.extend(room.members().map(|(user, it)| (user.clone(), it.marker)));
@@ -127,6 +149,27 @@ impl Stream {
         }
         self.subscriptions.insert(name.into(), subscription);
         Ok(())
+    }
+
+    /// Returns the position of `live` or of a summary.
+    fn judge_position(
+        &self,
+        name: &str,
+        room: &Room,
+        subscription: Subscription,
+        push: &Value,
+    ) -> Verdict<u64> {
+        let seq = push.has_between("seq", subscription.next - 1, room.head())?;
+        let counts = self.counts.get(name);
+        require!(
+            subscription.due(room, counts, 0).is_none_or(|entry| entry.seq > seq),
+            "an entry was skipped"
+        );
+
+        if counts.is_some() {
+            push.has_between("op", room.entry(seq).map_or(0, |entry| entry.op), u64::MAX)?;
+        }
+        Ok(seq)
     }
 
     fn judge_marker(&mut self, versions: &Versions, (name, epoch): (&str, u64), marker: &Value) -> Verdict {
@@ -154,7 +197,8 @@ impl Stream {
         subscription: Subscription,
         event: &Value,
     ) -> Verdict<u64> {
-        let entry = subscription.due(room).ok_or(Violation("no entry is due".into()))?;
+        let entry = subscription.due(room, self.counts.get(name), event.number("seq"));
+        let entry = entry.ok_or(Violation("no entry is due".into()))?;
         let same_room = |state: &State| state.rooms.get(name).filter(|it| it.epoch == room.epoch).cloned();
         let at_start = versions.between(subscription.since, subscription.since).last().and_then(same_room);
         let was_erased = at_start.is_some_and(|room| room.erased.contains(&entry.seq));
@@ -165,9 +209,17 @@ impl Stream {
             Some(line) => terminal::check_line(name, entry, is_erased, line)?,
             None => check_entry(room, entry, event, is_erased)?,
         }
-        // The entry that ends a user's access is the last that they get.
+        self.check_access(versions, name, subscription, entry.seq)?;
+        Ok(entry.seq)
+    }
+
+    /// The entry that ends a user's access is the last that they get.
+    fn check_access(&self, versions: &Versions, name: &str, subscription: Subscription, seq: u64) -> Verdict {
         let allows = |state: &State| {
-            same_room(state).is_some_and(|room| room.head() + 1 >= entry.seq)
+            state
+                .rooms
+                .get(name)
+                .is_some_and(|room| room.epoch == subscription.epoch && room.head() + 1 >= seq)
                 && state.enter(name, self.login.user(), self.login.is_admin()).is_ok()
         };
         require!(
@@ -175,7 +227,7 @@ impl Stream {
             "the user has had no access since before it"
         );
         require!(self.login.may("read", name), "the token lacks the right");
-        Ok(entry.seq)
+        Ok(())
     }
 
     fn judge_end(&self, versions: &Versions, name: &str, subscription: Subscription, cause: &str) -> Verdict {
@@ -224,9 +276,12 @@ impl Stream {
             let room = room.filter(|room| room.epoch == subscription.epoch && self.login.may("read", name));
             require!(room.is_some(), "its subscription to {name} has not ended");
             require!(
-                room.and_then(|room| subscription.due(room)).is_none(),
+                room.and_then(|room| subscription.due(room, self.counts.get(name), 0)).is_none(),
                 "an entry of {name} has not come"
             );
+            if let Some((room, counts)) = room.zip(self.counts.get(name)) {
+                counts.check_covered(room, room.head())?;
+            }
             if let Some((room, known)) = room.zip(self.markers.get(name)) {
                 let stale = room.members().find(|(of, it)| *of != user && known.get(*of) != Some(&it.marker));
                 require!(stale.is_none(), "a marker in {name} has not come: {stale:?}");

@@ -609,7 +609,9 @@ impl Workload {
             }
             (Some(CONNECT_ID), None) => self.on_login(index, &frame["connect"], now),
             (None, None) => {
-                client.floors.raise(&frame["push"]["event"]);
+                for kind in ["event", "summary", "live"] {
+                    client.floors.raise(&frame["push"][kind]);
+                }
                 self.seen.extend(frame.get("push").map(|push| Seen::Pushed(index, push.clone())));
             }
             (Some(id), _) if client.attempt.as_ref().is_some_and(|it| it.sent == Ok(id)) => {

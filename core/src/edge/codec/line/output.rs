@@ -95,13 +95,14 @@ fn reply(out: &mut Vec<u8>, method: Method, reply: &Reply<'_>) {
 
 fn push(out: &mut Vec<u8>, room: &str, push: Push<'_>, is_timed: bool) {
     match push {
-        Push::Event(_, it) => message(out, it, is_timed),
-        Push::Live { seq } => print(out, format_args!("* live in {room} from #{seq}")),
+        Push::Event(_, it) | Push::EventAfter(_, it, _) => message(out, it, is_timed),
+        Push::Live { seq, .. } => print(out, format_args!("* live in {room} from #{seq}")),
         Push::Resync { error: code, first } => error(out, &Refusal::at(code, first)),
         Push::Presence { user, present: true } => print(out, format_args!("* {user} came into {room}")),
         Push::Presence { user, present: false } => print(out, format_args!("* {user} left {room}")),
         Push::GoingAway => text(out, "* the edge is about to stop"),
         Push::PresenceCount { .. }
+        | Push::Summary(..)
         | Push::Signal { .. }
         | Push::RoomChanged { .. }
         | Push::Marker { .. }

@@ -10,6 +10,7 @@ use core::time::Duration;
 use super::{Inboxes, Name};
 use crate::edge::connections::Connections;
 use crate::edge::env::Env;
+use crate::edge::fanout::Rooms;
 use crate::types::{ConnectionId, TenantId};
 
 /// The least time between two rounds of pushes, and the pause that each push adds.
@@ -36,7 +37,7 @@ struct ChangedRoom {
 
 impl Inboxes {
     /// Sends a slice of a round of pushes, if one is due. A client that is behind stays owed.
-    pub(crate) fn push(&mut self, env: &mut Env, connections: &mut Connections) {
+    pub(crate) fn push(&mut self, env: &mut Env, connections: &mut Connections, subscribed: &Rooms) {
         let now = env.now.mono;
         if self.deadline().is_none_or(|at| at > now) {
             return;
@@ -45,7 +46,7 @@ impl Inboxes {
         let mut round = self.round.take().unwrap_or_else(|| self.begin_round());
         self.mark_members(&mut round, MARKS_PER_WRITE * env.slicing.size);
 
-        if round.rooms.is_empty() && self.push_slice(env, connections, &mut round) {
+        if round.rooms.is_empty() && self.push_slice(env, connections, subscribed, &mut round) {
             self.paused_until = now.after(PAUSE.max(PAUSE_PER_PUSH * round.pushes));
         } else {
             self.paused_until = env.next_slice();
@@ -86,11 +87,17 @@ impl Inboxes {
     }
 
     /// Returns whether the round has visited all connections.
-    fn push_slice(&mut self, env: &mut Env, connections: &mut Connections, round: &mut Round) -> bool {
+    fn push_slice(
+        &mut self,
+        env: &mut Env,
+        connections: &mut Connections,
+        subscribed: &Rooms,
+        round: &mut Round,
+    ) -> bool {
         for _ in 0..env.slicing.size {
             let Some((&connection, _)) = self.owed.range(round.next_connection..).next() else { return true };
             let mut rooms = self.owed.remove(&connection).expect("found");
-            round.pushes += self.push_to(env, connections, connection, &mut rooms);
+            round.pushes += self.push_to(env, connections, subscribed, connection, &mut rooms);
             if !rooms.is_empty() {
                 self.owed.insert(connection, rooms);
             }

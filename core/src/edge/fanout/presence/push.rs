@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::{Load, RoomPresence};
-use crate::edge::api::Push;
+use crate::edge::api::{PresenceMode, Push};
 use crate::edge::codec::Format;
 use crate::edge::config::GATHER;
 use crate::edge::connections::share;
@@ -33,7 +33,11 @@ enum Update {
 
 impl PresenceCursor {
     fn next(&self, room: &RoomPresence, counts_above: u32) -> Option<Update> {
-        if self.wants_counts {
+        if self.mode == PresenceMode::None {
+            return None;
+        }
+
+        if self.mode == PresenceMode::Counts {
             // The gap between the thresholds keeps a room near one from making its clients list it repeatedly.
             let threshold = if self.count.is_some() { counts_above / 2 } else { counts_above };
             let count = room.roster.count;
@@ -66,9 +70,10 @@ pub(crate) struct Batches(BTreeMap<(usize, Update, Format), Option<Batch>>);
 impl Fanout<'_> {
     /// Sends this turn's changes to a room's subscribers, or leaves them to its next pass.
     pub(crate) fn push_changes(&mut self, at: usize) {
-        if self.is_sliced(at) {
+        let is_followed = self.rooms.get(at).is_some_and(|room| room.presence_followers > 0);
+        if is_followed && self.is_sliced(at) {
             self.open_batch(at).has_presence = true;
-        } else {
+        } else if is_followed {
             self.visit_all(at, |fanout, to| fanout.push_presence_to(at, to));
         }
 
@@ -103,8 +108,8 @@ impl Fanout<'_> {
                 // Clients list presence after each `live`. One that is catching up will get its own.
                 subscription.presence.version = roster.version;
                 if subscription.state == SubscriptionState::Live {
-                    let seq = subscription.next - 1;
-                    self.connections.push(self.env, connection, &room.name, Push::Live { seq });
+                    let live = subscription.live_push(self.upstream.feed.last_seen());
+                    self.connections.push(self.env, connection, &room.name, live);
                 }
                 return;
             }

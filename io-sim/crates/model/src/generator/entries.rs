@@ -76,7 +76,14 @@ impl Generator {
             }),
             "last" => self.percent(if call.gives("since") { 3 } else { 60 }).then(|| self.below(4).into()),
             "immutable" if context.may_expire(room) && self.percent(60) => Some(true.into()),
-            "presence" => self.percent(60).then(|| self.pick(&["users", "counts", "counts"]).into()),
+            "presence" => self.percent(60).then(|| self.pick(&["users", "counts", "counts", "none"]).into()),
+            "reactions" => {
+                self.percent(60).then(|| self.pick(&["entries", "counts", "counts", "counts"]).into())
+            }
+            "counted" => {
+                let resumes_counts = call.gives("since") && call.text("reactions") == "counts";
+                self.percent(if resumes_counts { 70 } else { 1 }).then(|| self.below(room.head() + 2).into())
+            }
             _ => self.of_rooms(room, call, name),
         }
     }

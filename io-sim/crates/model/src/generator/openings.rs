@@ -88,6 +88,9 @@ fn conversation(script: &mut Writer<'_>) {
     script.user(bob, "edit", json!({"seq": CURRENT, "mentions": [cy, dee], "epoch": CURRENT}));
     script.user(cy, "react", json!({"seq": CURRENT, "emoji": EMOJIS[2]}));
 
+    // The subscriber has passed that reaction without its totals.
+    script.backend("subscribe", json!({"reactions": "counts", "since": {"seq": 4}, "counted": 1}));
+
     // The edge resolves the marker from the page's counts.
     script.user(dee, "history", json!({}));
     script.user(dee, "read", json!({"seq": CURRENT}));
@@ -221,6 +224,7 @@ fn reaction_limit(script: &mut Writer<'_>) {
     let [ada, bob, ..] = &script.users();
     script.create(json!({}));
     script.user(ada, "publish", json!({}));
+    script.backend("subscribe", json!({"reactions": "counts"}));
     for emoji in 0..=REACTIONS_MAX {
         script.user(bob, "react", json!({"seq": CURRENT, "emoji": format!(":{emoji}:")}));
     }

@@ -8,7 +8,7 @@ use crate::people::deletion::Deletion;
 use crate::{Verdict, require};
 
 /// The longest wait for the last pushes before a deletion, and for a deletion once the faults have ended.
-const SETTLING: u64 = 1_000 * MILLISECOND;
+const SETTLING: u64 = 6_000 * MILLISECOND;
 const DELETION_MAX: u64 = 40_000 * MILLISECOND;
 /// The entries from which a scene is worth a deletion during the faults.
 const DELETION_ENTRIES: u64 = 6;

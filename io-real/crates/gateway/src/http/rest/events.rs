@@ -83,12 +83,14 @@ fn commands(request: &Parts) -> Result<(Value, Vec<u8>), ApiError> {
         (json!({ "as": acting_user(&request.headers)? }), Members::new(schema::method("subscribe")));
     let resumed = single_header(&request.headers, &LAST_EVENT_ID)?.filter(|id| !id.is_empty());
     let (mut position, mut since) = (resumed.map(String::from), json!({}));
+    let mut counted = None;
     for (name, value) in form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes()) {
         match &*name {
-            "since" | "last" | "chain" | "cluster" | "epoch" if resumed.is_some() => {}
+            "since" | "last" | "chain" | "cluster" | "epoch" | "counted" if resumed.is_some() => {}
             "chain" | "cluster" | "epoch" => since[&*name] = value.into(),
             "since" => position = Some(value.into()),
-            "last" | "thread" | "presence" => members = members.with(&name, Some(value)),
+            "counted" => counted = Some(value.into_owned()),
+            "last" | "thread" | "presence" | "reactions" => members = members.with(&name, Some(value)),
             "markers" => members.parse(&name, &value)?,
             "as" if !connect["as"].is_null() => return Err(invalid("`as` is given twice")),
             "as" | "floor" => connect[&*name] = value.into(),
@@ -100,7 +102,7 @@ fn commands(request: &Parts) -> Result<(Value, Vec<u8>), ApiError> {
         }
     }
     if let Some(position) = position {
-        let mut parts = position.splitn(3, '-');
+        let mut parts = position.splitn(4, '-');
         let mut number = || parts.next().map(str::parse::<u64>).transpose();
         let (Ok(seq), Ok(epoch)) = (number(), number()) else {
             return Err(invalid(
@@ -108,6 +110,7 @@ fn commands(request: &Parts) -> Result<(Value, Vec<u8>), ApiError> {
             ));
         };
         connect["cluster"] = parts.next().into();
+        counted = parts.next().map(String::from).or(counted);
         since["seq"] = seq.into();
         epoch.into_iter().for_each(|epoch| since["epoch"] = epoch.into());
         members = members.with("since", Some(since));
@@ -115,12 +118,26 @@ fn commands(request: &Parts) -> Result<(Value, Vec<u8>), ApiError> {
         return Err(invalid("parameter epoch: needs `since`"));
     }
     let room = command::path_parameters(PATH, request)?.pop().map(|(_, room)| room);
-    Ok((connect, members.with("room", room).command(2, b"")?))
+    Ok((connect, members.with("counted", counted).with("room", room).command(2, b"")?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_last_event_id_replaces_the_counted_of_the_url() {
+        for (id, counted) in [("9-2-ff-5", json!("5")), ("9-2-ff", Value::Null)] {
+            let request = axum::http::Request::get("/v1/rooms/r/events?reactions=counts&since=3&counted=1");
+            let (head, ()) = request.header(LAST_EVENT_ID, id).body(()).unwrap().into_parts();
+            let Ok((connect, command)) = commands(&head) else { panic!("{id} was refused") };
+
+            let command: Value = serde_json::from_slice(&command).unwrap();
+            assert_eq!(connect["cluster"], "ff");
+            assert_eq!(command["subscribe"]["reactions"], "counts");
+            assert_eq!(command["subscribe"]["counted"], counted);
+        }
+    }
 
     #[test]
     fn an_epoch_is_part_of_the_position() {
