@@ -19,7 +19,7 @@ use zerocopy::IntoBytes;
 pub use self::admission::AdmissionEvent;
 use self::admission::Charge;
 use self::backlog::Backlog;
-use self::budget::Budget;
+use self::budget::{Budget, Load};
 use self::revoked::RevokedUsers;
 use super::pending::{Waiter, Waiting};
 use crate::edge::config::EdgeTimeouts;
@@ -479,6 +479,7 @@ impl Session {
         (self.search, self.resends) = (None, 0);
         let Request { waiters, since, sent, again, payload, is_repeat, charge, load, .. } =
             self.sent.pop_front().expect("looked at");
+        let load = Load { at_send: load, at_reply: self.admitted };
         self.release(charge.commands);
         if !again {
             self.budget.on_reply(load, now.since(sent), now);

@@ -16,7 +16,7 @@ use crate::wire::rooms::Guarded;
 
 /// A connection's first turn may exceed the budget up to this multiple, so that a light sender waits for no reply.
 const FIRST_TURN_MULTIPLE: usize = 2;
-/// The budget does not split requests of up to this many commands, because each request costs signatures.
+/// A budget of up to this many commands is not split into two requests, because each request costs signatures.
 const UNSPLIT_COMMANDS: usize = 128;
 /// A request of this many commands does not wait for a single request in flight.
 const SECOND_REQUEST_COMMANDS: usize = 16;
@@ -159,8 +159,14 @@ impl Session {
     }
 
     /// The most clients' commands in a request. With two requests, the shard executes one while it flushes the other.
+    ///
+    /// The two must be equal. A smaller one would wait for the reply to the first, and the budget would stop growing.
     pub(super) fn charge_max(&self) -> usize {
-        self.budget.commands().map_or(usize::MAX, |budget| budget.div_ceil(2).max(UNSPLIT_COMMANDS))
+        match self.budget.commands() {
+            None => usize::MAX,
+            Some(..=UNSPLIT_COMMANDS) => UNSPLIT_COMMANDS,
+            Some(budget) => budget.div_ceil(2),
+        }
     }
 
     /// Whether the request being filled follows the only one in flight at once. A request waits for one entry and commits
@@ -186,6 +192,7 @@ impl Session {
 mod tests {
     use core::time::Duration;
 
+    use super::super::budget::{Budget, Load};
     use super::*;
     use crate::edge::config::EdgeLimits;
     use crate::edge::env::Env;
@@ -209,5 +216,31 @@ mod tests {
             session.in_flight()
         });
         assert_eq!(in_flight, [1, 1, 2, 2]);
+    }
+
+    #[test]
+    fn a_heavy_sender_has_the_whole_budget_in_flight() {
+        let env = Env::for_tests(EdgeLimits::for_shard(128 * 1024, 4));
+        let open = Command::RoomOpen { tenant: TenantId(1), room: "general", user: "ada" }.into();
+        let waiter = Waiter { connection: ConnectionId(1), id: 1, what: Waiting::Join };
+
+        for budget in [64, 128, 129, 200, 253, 256, 401] {
+            let mut session = Session::new(&env, env.config.shard, &env.config.replicas);
+            session.session = 1;
+            session.timeouts.batch = Duration::from_millis(10);
+            session.budget = Budget::new(Duration::from_secs(1));
+            session.budget.on_reply(Load::steady(1), Duration::from_millis(1), env.now.mono);
+            session.budget.cap(budget);
+
+            // The first turn of a connection may exceed the budget, so it is left out.
+            for _ in 0..1_000 {
+                assert!(session.push(&open, waiter, env.now.mono, &env.pool));
+            }
+            session.backlog.pop();
+            session.turn_ended(env.now.mono, &env.pool, &mut EdgeEffects::new());
+
+            let in_flight: usize = session.sent.iter().map(|request| request.charge.commands).sum();
+            assert_eq!(in_flight, budget);
+        }
     }
 }

@@ -34,6 +34,20 @@ struct LateReplies {
     shortest: Duration,
 }
 
+/// The commands that shared the shard with a request. Both counts include the request's own.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Load {
+    pub(super) at_send: usize,
+    pub(super) at_reply: usize,
+}
+
+#[cfg(test)]
+impl Load {
+    pub(super) fn steady(commands: usize) -> Self {
+        Self { at_send: commands, at_reply: commands }
+    }
+}
+
 impl Budget {
     pub(super) fn new(delay: Duration) -> Self {
         Self { delay, commands: COMMANDS_MIN, commands_max: usize::MAX, base: None, late: None }
@@ -48,12 +62,15 @@ impl Budget {
         (!self.delay.is_zero()).then_some(self.commands.min(self.commands_max))
     }
 
-    /// Adapts to a reply. `load` counts the commands of its request, and of those that were in flight before it.
-    pub(super) fn on_reply(&mut self, load: usize, reply_time: Duration, now: Instant) {
+    /// Adapts to a reply.
+    pub(super) fn on_reply(&mut self, load: Load, reply_time: Duration, now: Instant) {
         let base = self.base.map_or(reply_time, |base| base.min(reply_time));
         let target = base + self.delay.max(base);
         let is_late = reply_time > target;
         self.base = Some(base);
+
+        // Later requests can delay a reply too, because the shard flushes and executes them together.
+        let load = if is_late { load.at_send.max(load.at_reply) } else { load.at_send };
 
         // A prompt reply under a light load shows no limit, and proves little about a much heavier load.
         let fitting = load as u128 * target.as_micros() / reply_time.as_micros().max(1);
@@ -91,12 +108,12 @@ mod tests {
     fn settled(fixed_us: u64, command_us: u64) -> usize {
         let mut budget = Budget::new(Duration::from_millis(5));
         let mut now = Instant(0);
-        budget.on_reply(1, Duration::from_millis(1), now);
+        budget.on_reply(Load::steady(1), Duration::from_millis(1), now);
 
         for _ in 0..300 {
             let reply_time = Duration::from_micros(fixed_us + command_us * budget.commands as u64);
             now = now.after(reply_time);
-            budget.on_reply(budget.commands, reply_time, now);
+            budget.on_reply(Load::steady(budget.commands), reply_time, now);
         }
         budget.commands
     }
@@ -115,10 +132,19 @@ mod tests {
     #[test]
     fn late_replies_lower_the_budget_and_a_light_load_does_not() {
         let mut budget = Budget { commands: 1_000, ..Budget::new(Duration::from_millis(5)) };
-        budget.on_reply(1, Duration::from_millis(1), Instant(0));
+        budget.on_reply(Load::steady(1), Duration::from_millis(1), Instant(0));
         assert_eq!(budget.commands(), Some(1_000));
 
-        budget.on_reply(1_000, Duration::from_millis(30), Instant(0));
+        budget.on_reply(Load::steady(1_000), Duration::from_millis(30), Instant(0));
         assert_eq!(budget.commands(), Some(800));
+    }
+
+    #[test]
+    fn the_first_request_of_a_burst_is_judged_with_the_whole_burst() {
+        let mut budget = Budget { commands: 1_000, ..Budget::new(Duration::from_millis(5)) };
+        budget.on_reply(Load::steady(1), Duration::from_millis(1), Instant(0));
+
+        budget.on_reply(Load { at_send: 100, at_reply: 1_000 }, Duration::from_micros(7_500), Instant(0));
+        assert_eq!(budget.commands(), Some(950));
     }
 }
