@@ -44,6 +44,18 @@ pub trait Machine {
         false
     }
 
+    /// Whether [`Self::backfill_command`] would return a command.
+    #[doc(hidden)]
+    fn has_backfill(&self) -> bool {
+        false
+    }
+
+    /// Reads the next part of the history that an index lacks, and returns the command that adds it.
+    #[doc(hidden)]
+    fn backfill_command(&self, _blocks: &mut dyn Blocks) -> Result<Option<Vec<u8>>, Unanswered> {
+        Ok(None)
+    }
+
     /// Sets the release whose rules apply. It is called before each entry, and the release is part
     /// of the state.
     fn set_release(&mut self, release: u32);

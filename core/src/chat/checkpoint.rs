@@ -76,6 +76,8 @@ fn restore_rows(chat: &mut Chat) -> Result<(), Malformed> {
         require(chat.rooms.has_slot(id) && end <= chat.next_entry(id).position)?;
     }
 
+    require(chat.indexing().end.0 <= chat.rooms.len())?;
+
     chat.defer_erasures();
     chat.load_fence();
     require(chat.clock_lead() <= i64::MAX as u64 && (!chat.has_rows() || chat.rules().rows))

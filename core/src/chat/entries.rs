@@ -6,9 +6,10 @@
 use alloc::vec::Vec;
 
 use super::erasure_body::erased_seq;
-use super::ids::{Position, RoomId, Seq};
+use super::ids::{MessageId, Position, RoomId, Seq};
 use super::keys::FirstResult;
 use super::rows::Claim;
+use super::rows::authors::{IndexWriter, author_id, has_text};
 use super::rows::members::Member;
 use super::rows::new_rows::NewRows;
 use super::tables::records::{self, global_excess};
@@ -187,7 +188,7 @@ impl Chat {
         self.forest.append(&record);
     }
 
-    /// Counts an entry whose position has just become the room's head. Returns the room's number of entries that
+    /// Counts and indexes an entry whose position has just become the room's head. Returns the room's number of entries that
     /// are not messages.
     fn count_entry(
         &mut self,
@@ -198,6 +199,7 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> u64 {
         if !self.is_extended() {
+            self.index_text(id.at(Position(entry.seq)), entry);
             return 0;
         }
 
@@ -228,8 +230,12 @@ impl Chat {
         if before.has(tables::BY_BYTES) {
             self.trim_bytes(id, position, entry.body.len() as u64);
         }
+
+        let mut is_in_members_row = false;
         if has_members || before.kind() != RoomKind::Open {
             let author = self.count_own(id, entry, author, position, is_local);
+            is_in_members_row =
+                entry.kind == KIND_MESSAGE && author.as_ref().is_some_and(|it| it.row.role().is_member());
             let tenant = entry.tenant;
             let room = entry.room;
             let state = self.membership(id, author.as_ref());
@@ -239,8 +245,17 @@ impl Chat {
                 .encode(feed)
                 .expect(NEVER_FULL);
         }
+        if !is_in_members_row {
+            self.index_text(id.at(Position(position)), entry);
+        }
 
         Details::at(&self.forest, id).others.get()
+    }
+
+    fn index_text(&mut self, id: MessageId, entry: &MessageEvent<'_>) {
+        if self.indexes_authors_of(entry.tenant) && has_text(entry) {
+            self.index_author(author_id(entry.tenant, entry.author), id, IndexWriter::Append);
+        }
     }
 
     /// Returns the author's row. One's own message is never unread, and the marker follows it if nothing else is.

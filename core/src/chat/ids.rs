@@ -88,3 +88,7 @@ pub(crate) struct Person<'a> {
     pub(crate) tenant: TenantId,
     pub(crate) user: &'a str,
 }
+
+/// A hash that stands for a [`Person`] in the author index. Several users may have the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct AuthorId(pub(crate) u64);

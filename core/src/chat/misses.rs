@@ -27,23 +27,24 @@ impl Chat {
         self.forest.rows.misses.is_new = None;
         if self.prefetched.refuses_misses {
             self.forest.end_undo_log();
-        } else if !self.forest.rows.is_empty() {
-            self.forest.rows.remove_note(&[Note::NoRows as u8]);
         }
     }
 
     /// Notes that the shard has never had a row. After a checkpoint, that can no longer be known.
     pub(super) fn note_if_rowless(&mut self) {
         if self.forest.number() == 0 && self.forest.rows.is_empty() {
-            self.forest.rows.put_note(&[Note::NoRows as u8], &[]);
+            self.forest.rows.waive_fetches();
         }
     }
 
     /// Whether the next entry needs no fetch, and so can have no miss. Replicas drop their last dead rows at different times,
     /// so an empty store is not enough once a miss changes an outcome.
     pub(super) fn is_rowless(&self) -> bool {
-        self.forest.rows.is_empty()
-            && (!self.rules().refuses_missed_rows || self.noted(Note::NoRows).is_some())
+        if self.rules().refuses_missed_rows {
+            self.noted(Note::NoRows).is_some()
+        } else {
+            self.forest.rows.is_empty()
+        }
     }
 
     /// Begins a command or a step that [`Self::undo_attempt`] can take back.

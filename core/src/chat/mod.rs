@@ -124,6 +124,14 @@ impl Machine for Chat {
         self.wants_ops() || self.awaits_tables()
     }
 
+    fn has_backfill(&self) -> bool {
+        self.wants_backfill()
+    }
+
+    fn backfill_command(&self, blocks: &mut dyn Blocks) -> Result<Option<Vec<u8>>, Unanswered> {
+        self.wants_backfill().then(|| self.plan_backfill(blocks)).transpose()
+    }
+
     fn advance_tasks(&mut self, feed: &mut Vec<u8>) {
         self.ensure_fetched(self.timestamp, &[]);
         self.begin_execution();
@@ -145,6 +153,9 @@ impl Machine for Chat {
             self.release = release;
             self.forest.allows_sector_maps = rules.sector_maps;
             Counters::at_mut(&mut self.forest, 0).set_release(release);
+            if rules.indexes_authors {
+                self.begin_indexing();
+            }
         }
 
         if rules.rooms && !self.is_extended() {

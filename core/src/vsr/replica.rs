@@ -441,6 +441,7 @@ impl<M: Machine> Replica<M> {
     pub(crate) fn execute_and_answer(&mut self, effects: &mut Effects) {
         self.execute_committed(effects);
         self.sync_turn(effects);
+        self.backfill_turn(effects);
         if self.is_primary() {
             self.build_entries(effects);
             self.execute_committed(effects);

@@ -107,6 +107,8 @@ pub(crate) struct Rules {
     pub(crate) remembers_refused_replies: bool,
     /// The indexes of new runs say which sectors of a block hold a key.
     pub(crate) sector_maps: bool,
+    /// Rows record the rooms in which each user has written, and a backfill adds those of earlier history.
+    pub(crate) indexes_authors: bool,
     /// An erased entry of any kind is marked in its summary. Before, only a message is.
     pub(crate) marks_erased_entries: bool,
 }
@@ -165,6 +167,7 @@ impl Rules {
             placement_uses_reserve: release >= 4,
             remembers_refused_replies: release >= 4,
             sector_maps: release >= 4,
+            indexes_authors: release >= 4,
             marks_erased_entries: release >= 4,
         }
     }

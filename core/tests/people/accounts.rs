@@ -11,7 +11,7 @@ use crate::support::gateway::Harness;
 use crate::support::users::{User, column};
 
 /// One list of all pages of ada's export.
-fn exported(harness: &mut Harness, server: &mut User, list: &str) -> Vec<Value> {
+pub(super) fn exported(harness: &mut Harness, server: &mut User, list: &str) -> Vec<Value> {
     let (mut page, mut all) = (json!({"more": true}), Vec::new());
     while page["more"] == true {
         page = server.ok(harness, "user_export", json!({"user": "ada", "after": page["cursor"]}));
@@ -20,7 +20,7 @@ fn exported(harness: &mut Harness, server: &mut User, list: &str) -> Vec<Value> 
     all
 }
 
-fn finished(harness: &mut Harness, server: &mut User) -> Value {
+pub(super) fn finished(harness: &mut Harness, server: &mut User) -> Value {
     let poll = |_| {
         harness.pass(100);
         server.ok(harness, "user_deletion", json!({"user": "ada"}))

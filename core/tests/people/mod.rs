@@ -1,6 +1,7 @@
 //! Profiles, mentions, blocks, reports, and the export and deletion of users.
 
 mod accounts;
+mod authors;
 mod blocks;
 mod devices;
 mod inbox;

@@ -39,7 +39,7 @@ pub(crate) fn harness_with(limits: Limits) -> Harness {
     Harness::on(Cluster::with_limits(limits).upgraded())
 }
 
-fn run_release(cluster: &mut Cluster, at: usize, newest: u32) {
+pub(crate) fn run_release(cluster: &mut Cluster, at: usize, newest: u32) {
     cluster.crash(at);
     cluster.binaries[at] = Releases { newest, ..Releases::OURS };
     cluster.start(at);

@@ -1,6 +1,7 @@
 //! The record of a run that checkers and traces read.
 
 mod age_marks;
+mod authors;
 mod blocks;
 #[doc(hidden)]
 pub mod conclusions;

@@ -162,6 +162,7 @@ fn check_at_rest(world: &mut World<'_>, healed: Instant) {
     world.verify_erasures();
     world.audit_disks();
     world.audit_keys();
+    world.audit_authors();
 
     world.settle_model();
     if !world.has_settled() {

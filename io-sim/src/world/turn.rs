@@ -120,6 +120,9 @@ impl World<'_> {
                 self.watches[place].look(id, replica, sound, views, |what| seen.push(what));
             }
         }
+        if seen.iter().any(|what| matches!(what, What::Checkpointed { .. })) {
+            self.audit_authors_at_checkpoint(place);
+        }
         seen.into_iter().for_each(|what| self.observe_at(place, what));
         if progress.is_current {
             self.inspect_for_workloads(place);

@@ -111,6 +111,7 @@ impl Suite {
                 Box::new(pages::Pages::default()),
                 Box::new(erasing::Erasing::default()),
                 Box::new(storage::remains::Remains),
+                Box::new(storage::authors::Authors),
                 Box::new(retention::Retention::new(setup)),
                 Box::new(room::Room::new(setup)),
                 Box::new(convergence::Convergence),

@@ -90,7 +90,7 @@ fn loss_of_person(change: &PersonChange<'_>) -> Loss {
         PersonChange::Block { is_on: false, .. } => Report("ends of blocks"),
         PersonChange::Inbox { .. } => Report("inbox settings"),
         PersonChange::Delete { .. } => Repeat(Topic::DeletedUsers),
-        PersonChange::Progress(_) => Nothing,
+        PersonChange::Progress(_) | PersonChange::Backfill(_) => Nothing,
         PersonChange::ClearTexts => Report("removals of a deleted user's titles"),
         PersonChange::Device(_, change) => match change {
             DeviceChange::Remove => Repeat(Topic::Devices),

@@ -2,25 +2,34 @@
 //!
 //! Invariant: the place moves past an item only once that is in the answer, so the answer can end anywhere.
 
+use alloc::vec::Vec;
+
 use zerocopy::IntoBytes as _;
 
 use crate::chat::answer::Page;
 use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
 use crate::chat::ids::{Person, RoomId};
+use crate::chat::rows::authors::has_text;
 use crate::chat::tables::{self, records};
 use crate::chat::{Chat, history};
 use crate::errors::ErrorCode;
 use crate::machine::Unanswered;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
-use crate::wire::chat::MessageEvent;
+use crate::types::TenantId;
 use crate::wire::people::{AccountItem, Place, Search, person_id};
-use crate::wire::rooms::{Finding, KIND_EDIT, KIND_REACTION, Role, fingerprint};
+use crate::wire::rooms::Role;
 
 const ITEMS_MAX: u32 = 200;
 /// The entries that one answer examines, so that it does not delay commits. A room counts as several.
 const STEPS_MAX: u32 = 8192;
 const ROOM_STEPS: u32 = 4;
+/// The slots that are taken from the author index at once.
+const SLOTS_AHEAD: usize = 64;
+/// The phase in which an erased user leaves the author index.
+const UNINDEXING: u8 = 4;
+/// The rooms in an answer of that phase. Commits wait while the shard reads history for each.
+const UNINDEXED_MAX: u32 = 4;
 
 struct Walk<'a, 'b> {
     chat: &'a Chat,
@@ -28,6 +37,8 @@ struct Walk<'a, 'b> {
     search: Search,
     at: Place,
     steps_left: u32,
+    /// The next slots to visit, in descending order.
+    ahead: Vec<RoomId>,
     page: Page<'b>,
 }
 
@@ -42,7 +53,7 @@ pub(super) fn answer(
     let offset = page.answer.len();
     page.answer.put(at.as_bytes()).map_err(|_| Unanswered::Malformed)?;
 
-    let mut walk = Walk { chat, person, search, at, steps_left: STEPS_MAX, page };
+    let mut walk = Walk { chat, person, search, at, steps_left: STEPS_MAX, ahead: Vec::new(), page };
     let source = &mut Source::new(blocks);
     while match walk.at.phase {
         0 => walk.profile(source) && walk.delayed_files(source),
@@ -65,12 +76,16 @@ pub(super) fn answer(
     Ok(())
 }
 
-/// Whether an entry still has text that its author wrote.
-pub(super) fn has_text(entry: &MessageEvent<'_>) -> bool {
-    match Finding::of(entry) {
-        Finding::Nothing | Finding::Entry { kind: KIND_EDIT | KIND_REACTION, .. } => true,
-        Finding::Entry { texts, .. } => texts.iter().any(|text| ![0, fingerprint("")].contains(text)),
-        _ => false,
+impl Chat {
+    /// The rooms whose history an export or a deletion of a user reads. `None` if a block is missing.
+    #[doc(hidden)]
+    pub fn searched_rooms(&self, tenant: TenantId, user: &str, blocks: &mut dyn Blocks) -> Option<Vec<&str>> {
+        let source = &mut Source::new(blocks);
+        let slots = self.slots_to_search(source, Person { tenant, user }, RoomId(0), usize::MAX);
+        source.check().ok()?;
+
+        let own = slots.into_iter().filter(|id| self.room_row(*id).tenant == tenant);
+        Some(own.map(|id| tables::room_name(&self.forest, id)).collect())
     }
 }
 
@@ -143,23 +158,76 @@ impl Walk<'_, '_> {
         fits
     }
 
-    fn rooms(&mut self, blocks: &mut dyn Blocks) -> Result<(), Unanswered> {
-        while self.at.slot < self.chat.rooms.len() && self.search != Search::Departure {
-            let id = RoomId(self.at.slot.get());
-            self.steps_left = self.steps_left.saturating_sub(ROOM_STEPS);
-            if self.steps_left == 0
-                || (self.chat.room_row(id).tenant == self.person.tenant
-                    && !self.chat.is_foreign(id)
-                    && !self.entries(id, blocks)?)
-            {
+    fn rooms(&mut self, blocks: &mut BlockBudget<'_>) -> Result<(), Unanswered> {
+        let unindexes = self.search == Search::Erasure && self.chat.indexes_authors_of(self.person.tenant);
+        if self.at.phase < UNINDEXING && self.search != Search::Departure {
+            if !self.texts(blocks)? {
                 return Ok(());
+            }
+            self.at = Place { shard: self.at.shard, phase: UNINDEXING, ..Place::default() };
+        }
+
+        // The erasures of this answer must commit before the index can give up their entries.
+        if !unindexes || (self.page.count == 0 && self.index_rows(blocks)?) {
+            self.at = Place { shard: self.at.shard.get().saturating_add(1).into(), ..Place::default() };
+        }
+        Ok(())
+    }
+
+    /// The next slot that may have the user's text. `from` is the slot after the previous one.
+    fn next_slot(
+        &mut self,
+        from: RoomId,
+        blocks: &mut BlockBudget<'_>,
+    ) -> Result<Option<RoomId>, Unanswered> {
+        if self.ahead.is_empty() {
+            self.ahead =
+                blocks.rows(|source| self.chat.slots_to_search(source, self.person, from, SLOTS_AHEAD))?;
+            self.ahead.reverse();
+        }
+        self.steps_left = self.steps_left.saturating_sub(ROOM_STEPS);
+        Ok(self.ahead.pop())
+    }
+
+    fn is_own(&self, id: RoomId) -> bool {
+        self.chat.room_row(id).tenant == self.person.tenant && !self.chat.is_foreign(id)
+    }
+
+    fn texts(&mut self, blocks: &mut BlockBudget<'_>) -> Result<bool, Unanswered> {
+        while let Some(id) = self.next_slot(RoomId(self.at.slot.get()), blocks)? {
+            if self.at.slot != id.0 {
+                self.at = Place { slot: id.0.into(), next: 0.into(), ..self.at };
+            }
+            if self.steps_left == 0 || (self.is_own(id) && !self.entries(id, blocks)?) {
+                return Ok(false);
             }
             self.at.slot = (id.0 + 1).into();
             self.at.next = 0.into();
         }
+        Ok(true)
+    }
 
-        self.at = Place { shard: self.at.shard.get().saturating_add(1).into(), ..Place::default() };
-        Ok(())
+    /// A room may need several commands, so the place stays at the first room of the answer.
+    fn index_rows(&mut self, blocks: &mut BlockBudget<'_>) -> Result<bool, Unanswered> {
+        let chat = self.chat;
+        let mut from = RoomId(self.at.slot.get());
+        while let Some(id) = self.next_slot(from, blocks)? {
+            if self.steps_left == 0 || self.page.count == UNINDEXED_MAX {
+                return Ok(false);
+            }
+            if self.is_own(id)
+                && chat.can_unindex(self.person, id, blocks)?
+                && !self.put(&AccountItem::Texts(tables::room_name(&chat.forest, id)))
+            {
+                return Ok(false);
+            }
+
+            from = RoomId(id.0 + 1);
+            if self.page.count == 0 {
+                self.at.slot = from.0.into();
+            }
+        }
+        Ok(self.page.count == 0)
     }
 
     fn entries(&mut self, id: RoomId, blocks: &mut dyn Blocks) -> Result<bool, Unanswered> {

@@ -1,6 +1,7 @@
 //! Profiles, devices, blocks, mentions, and the export and deletion of users. See `docs/internals/decisions/0036-people.md`.
 
 mod account;
+mod backfill;
 mod blocks;
 mod deletion;
 mod devices;
@@ -9,6 +10,7 @@ mod profiles;
 mod recipients;
 mod repair;
 mod titles;
+mod unindexing;
 
 use alloc::vec::Vec;
 
@@ -35,7 +37,7 @@ impl Chat {
     ) -> Done {
         let person = Person { tenant: subject.tenant, user: subject.user };
         let refused = |error| turn.refused(error);
-        if !matches!(change, PersonChange::Repair(_)) {
+        if !matches!(change, PersonChange::Repair(_) | PersonChange::Backfill(_)) {
             turn.check_user(subject.user).map_err(refused)?;
         }
 
@@ -55,6 +57,7 @@ impl Chat {
                 return Ok(Outcome { seq: place.into(), ..turn.outcome() });
             }
             PersonChange::Repair(repair) => self.repair(turn, subject, repair, feed),
+            PersonChange::Backfill(step) => self.backfill(turn, step),
             PersonChange::Progress(deletion) => self.advance_deletion(subject, deletion),
             PersonChange::ClearTexts if subject.room.is_empty() && turn.rules.recorded_stores => {
                 return self.erase_delayed_files(turn, subject);
@@ -62,10 +65,7 @@ impl Chat {
             PersonChange::ClearTexts if self.has_moved(subject.tenant, subject.room) => {
                 Err(ErrorCode::WrongShard)
             }
-            PersonChange::ClearTexts => {
-                self.clear_texts(subject);
-                Ok(())
-            }
+            PersonChange::ClearTexts => self.unindex(subject).map(|()| self.clear_texts(subject)),
         };
 
         // An edge that has missed a split does not copy a block to all shards.
@@ -96,6 +96,7 @@ impl Chat {
             }
             PersonChange::ClearTexts => self.fetch_setters(source, subject),
             PersonChange::Inbox { .. } | PersonChange::Progress(_) => {}
+            PersonChange::Backfill(_) => return,
         }
 
         self.deletion(source, person);

@@ -117,6 +117,9 @@ impl Chat {
                 let life = self.life_in(id);
                 let setter = person_id(self.room_row(id).tenant, user);
                 self.forest.rows.put(&key, life, &setter);
+                if self.indexes_authors_of(self.room_row(id).tenant) {
+                    self.index_setter(&setter, id);
+                }
             }
         }
     }

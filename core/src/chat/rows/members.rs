@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use zerocopy::FromZeros as _;
 
+use super::authors::{IndexWriter, author_id};
 use super::packed::{Packed as _, packed};
 use super::{Note, Tag, key_of, message_of};
 use crate::chat::ids::{MessageId, Person, Position, RoomId, Seq, StoredRoom};
@@ -32,6 +33,8 @@ pub(crate) struct Member {
     /// `seen` includes the unread messages that were erased up to this position.
     pub(crate) through: Position,
     storage: MemberStorage,
+    /// What [`Self::last_message`] is for the row on disk.
+    stored_message: Position,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +47,12 @@ enum MemberStorage {
 
 impl Default for Member {
     fn default() -> Self {
-        Self { row: MemberRow::new_zeroed(), through: Position::NONE, storage: MemberStorage::Nowhere }
+        Self {
+            row: MemberRow::new_zeroed(),
+            through: Position::NONE,
+            storage: MemberStorage::Nowhere,
+            stored_message: Position::NONE,
+        }
     }
 }
 
@@ -56,6 +64,11 @@ impl Member {
     /// Whether it is more than a guest of slow mode.
     pub(crate) fn is_listed(&self) -> bool {
         self.row.role() != Role::None || self.row.shown_mute() > 0
+    }
+
+    /// The message for which this row stands in the author index. The row of a user who is no member may expire.
+    pub(super) fn last_message(&self) -> Position {
+        if self.row.role().is_member() { Position(self.row.last_own.get()) } else { Position::NONE }
     }
 
     fn listed(&self) -> Option<RosterRow> {
@@ -204,6 +217,7 @@ impl Chat {
             row: *MemberRow::at(&self.forest, slot),
             through: Position::NONE,
             storage: MemberStorage::Table(slot),
+            stored_message: Position::NONE,
         })
     }
 
@@ -222,7 +236,8 @@ impl Chat {
             ..MemberRow::new_zeroed()
         };
 
-        let mut member = Member { row, through: stored.through, storage: MemberStorage::Nowhere };
+        let mut member = Member { row, through: stored.through, ..Member::default() };
+        member.stored_message = member.last_message();
         member.storage = MemberStorage::Disk(row.role(), member.listed());
         self.without_ended_mute(member)
     }
@@ -277,6 +292,10 @@ impl Chat {
             life = Life { until_s: muted_until.max(paused_until).div_ceil(SECOND), ..Life::default() };
         }
 
+        if member.last_message() < member.stored_message {
+            self.index_departure(user, id.at(member.stored_message));
+        }
+
         let read = Position(row.read.get());
         let stored = MembershipRow {
             role: row.role,
@@ -299,6 +318,14 @@ impl Chat {
             } else {
                 self.forest.rows.remove(&key);
             }
+        }
+    }
+
+    #[cold]
+    fn index_departure(&mut self, user: &str, last_message: MessageId) {
+        let tenant = self.room_row(last_message.room).tenant;
+        if self.indexes_authors_of(tenant) {
+            self.index_author(author_id(tenant, user), last_message, IndexWriter::Departure);
         }
     }
 

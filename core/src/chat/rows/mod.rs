@@ -4,6 +4,7 @@
 
 pub(super) mod annotations;
 pub(super) mod attachments;
+pub(super) mod authors;
 pub(super) mod erasure_records;
 mod fences;
 pub(super) mod global;
@@ -23,7 +24,7 @@ use super::ids::{MessageId, Position, RoomId};
 use super::tables::{Details, HAS_MEMBER_ROWS, Row as _};
 use super::{Chat, SECOND};
 use crate::errors::ErrorCode;
-use crate::store::rows::{Bytes, Source, TEXT, concat, notes_max};
+use crate::store::rows::{Bytes, ONLY_POINTERS, Source, TEXT, concat, notes_max};
 use crate::types::TenantId;
 
 /// The first byte of a row's key.
@@ -88,6 +89,10 @@ pub(super) enum Tag {
     ErasedOwner = 42,
     /// An attachment whose removal is delayed, by its message.
     Expired = 43,
+    /// A room in which a user has written, by the user.
+    Author = 44,
+    /// A room whose title or `meta` a user has set, by the user.
+    Titled = 45,
     /// An emoji with its count.
     Emoji = TEXT,
     /// A piece of a profile's field.
@@ -111,10 +116,12 @@ pub(super) enum Note {
     /// The last split, and the task that follows it.
     Fence = 7,
     Shedding = 8,
-    /// The shard has never had a row. Few other notes can exist then, so this one needs no reserved place.
-    NoRows = 9,
+    /// The shard has never had a row but those of authors. Few other notes can exist then, so this one needs no reserved place.
+    NoRows = ONLY_POINTERS,
     /// The id of the log, in a shard that has had a global room. It takes the place of a task.
     History = 10,
+    /// The rooms that the author index lacks. It takes the place of a task.
+    Indexing = 20,
 }
 
 /// The error for a [miss](super::misses). Released edges cannot decode a reply that has an unknown code, so it is an existing
@@ -226,8 +233,9 @@ impl Chat {
 
     /// Whether another task can be noted, if it may take one in `share` of the notes.
     pub(super) fn has_task_space(&self, share: usize) -> bool {
-        // The log's id is never removed, and would use up a small share.
-        let exempt = usize::from(share > 1 && self.noted(Note::History).is_some());
+        // These notes are never removed, and would use up a small share.
+        let exempt = |note| usize::from(share > 1 && self.noted(note).is_some());
+        let exempt = exempt(Note::History) + exempt(Note::Indexing);
         self.forest.rows.note_count() - exempt + SINGLE_NOTES < notes_max(&self.forest.shape().grid) / share
     }
 

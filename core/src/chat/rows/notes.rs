@@ -31,6 +31,16 @@ packed! {
         is_new: bool,
     }
 
+    /// The backfill of the author index.
+    pub(crate) struct IndexingNote {
+        /// The first slot that is not completely indexed.
+        room: RoomId,
+        /// The next entry to read in that slot.
+        next: Position,
+        /// From this slot on, all entries were indexed when they were added.
+        end: RoomId,
+    }
+
     /// The stored form of a [`Fence`](crate::chat::state::Fence).
     pub(crate) struct FenceNote {
         phase: u64,

@@ -387,6 +387,20 @@ fn a_miss_undoes_a_whole_import() {
 }
 
 #[test]
+fn removing_an_author_from_the_index_spares_a_message_of_the_same_entry() {
+    let mut shard = Harness::of_release(RELEASE);
+    shard.create_team(RoomKind::Open, None);
+    let guest = Subject { user: "guest", ..ANN };
+    let unindex = encode(Action::Person(guest, PersonChange::ClearTexts), None);
+
+    for commands in [[shard.sending(guest, 0, None), unindex.clone()].concat(), unindex] {
+        assert_eq!(shard.run_from_disk(&commands).error, None);
+        assert_eq!(shard.chat.searched_rooms(TENANT, "guest", &mut shard.disk).unwrap(), ["r"]);
+    }
+    assert_eq!(shard.chat.missed_rows(), 0);
+}
+
+#[test]
 fn an_import_misses_no_edit_after_its_entry_has_erased_many() {
     let mut home = Harness::of_release(RELEASE);
     let mut shard = Harness::new(Limits { erasures: 256, ..Limits::tiny() });

@@ -20,6 +20,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+pub(crate) use self::filter::hash as stored_hash;
 use self::misses::Misses;
 pub(crate) use self::reader::{Missing, Source};
 pub(crate) use self::row::{Bytes, Life, Owner, concat, pack, unpack};
@@ -46,6 +47,8 @@ const TEXTS: usize = 1;
 pub(super) const WASTE_MAX: u64 = (8 + OVERHEAD + KEY_MAX + VALUE_MAX) as u64;
 /// Maximum bytes of a note in the manifest.
 const NOTE_MAX: usize = 300;
+/// The key of a note that exists only while all rows are [pointers](Rows::put_pointer), so that entries need no fetch.
+pub(crate) const ONLY_POINTERS: u8 = 9;
 
 pub(crate) type Map = BTreeMap<Bytes, Bytes>;
 
@@ -130,6 +133,8 @@ pub(crate) struct Rows {
     undo: RowUndo,
     /// A few small values that stay in memory, and are stored in the manifest.
     notes: Map,
+    /// The note [`ONLY_POINTERS`] is known to be absent, which saves each write a lookup.
+    requires_fetches: bool,
     /// Nanoseconds. It never goes back.
     clock: u64,
     /// Indexed by room number.
@@ -191,12 +196,34 @@ impl Rows {
 
     /// Writes a row. The caller has checked [`Self::bytes_left`].
     pub(crate) fn put(&mut self, key: &[u8], life: Life, value: &[u8]) {
+        self.require_fetches();
         self.write(key, &life.encode(), value);
     }
 
     /// Writes a tombstone, which counts toward the budget like a row.
     pub(crate) fn remove(&mut self, key: &[u8]) {
+        self.require_fetches();
         self.write(key, &[], &[]);
+    }
+
+    /// Writes a *pointer*: a row that has the sequence of an entry, and lives as long. A command may read a pointer only
+    /// in an entry that had a fetch.
+    pub(crate) fn put_pointer(&mut self, key: &[u8], room: u32, seq: u64) {
+        self.write(key, &row::encode_pointer(room, seq), &[]);
+    }
+
+    /// Writes the note [`ONLY_POINTERS`].
+    pub(crate) fn waive_fetches(&mut self) {
+        assert!(self.is_empty(), "there is no row to fetch");
+        self.requires_fetches = false;
+        self.put_note(&[ONLY_POINTERS], &[]);
+    }
+
+    /// Removes the note [`ONLY_POINTERS`]. No command is taken back while that exists, so this needs no undo.
+    pub(crate) fn require_fetches(&mut self) {
+        if !core::mem::replace(&mut self.requires_fetches, true) {
+            undo::replace(&mut self.notes, &[ONLY_POINTERS], None);
+        }
     }
 
     fn write(&mut self, key: &[u8], life: &[u8], value: &[u8]) {

@@ -37,6 +37,7 @@ use super::checkpoint::interval::Interval;
 use super::checkpoint::pacer::{Pace, Speed};
 use super::diagnostics::marks::Mark;
 use super::disk_token::Waits;
+use super::maintenance::backfill::Backfill;
 use super::maintenance::discard::Discarding;
 use super::maintenance::key_rotation::{Part, may_write};
 use super::maintenance::purge::Purging;
@@ -69,6 +70,7 @@ pub(super) struct Checkpointing {
     /// The loop's disk budget is used up, so a quiet replica does no more than its entries have paid for.
     lacks_budget: bool,
     pub(super) freeing: Freeing,
+    pub(super) backfill: Backfill,
     pub(super) purging: Purging,
     pub(super) wiping: Wiping,
     pub(super) discarding: Discarding,

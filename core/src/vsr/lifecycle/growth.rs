@@ -81,7 +81,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Queues commands without a session. Returns false if there is no space.
-    pub(super) fn propose_own(&mut self, number: u64, commands: &[u8]) -> bool {
+    pub(in crate::vsr) fn propose_own(&mut self, number: u64, commands: &[u8]) -> bool {
         let Some(mut draft) = self.pool.draft(REQUEST_HEADER + commands.len()) else { return false };
         for part in [own_request(RequestKind::Commands, 0, 0, commands).as_bytes(), commands] {
             draft.extend(part).expect("measured");

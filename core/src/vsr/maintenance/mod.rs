@@ -1,5 +1,6 @@
-//! Background work on the data file: scrubbing, key rotation, wiping, purging and reclaiming space.
+//! Background work on the data file: scrubbing, key rotation, wiping, purging, reclaiming space and the backfill.
 
+pub(crate) mod backfill;
 pub(crate) mod discard;
 pub(crate) mod disk_full;
 pub(crate) mod key_rotation;

@@ -31,6 +31,8 @@ pub(in crate::vsr) struct Freeing {
 impl<M: Machine> Replica<M> {
     /// Primary: queues a no-op entry if that helps. Runs with each heartbeat and after each such entry.
     pub(in crate::vsr) fn reclaim_space(&mut self) {
+        self.begin_backfill_step();
+
         let forest = self.machine.forest();
         // Without any space, no block can be rewritten.
         let purges = forest.is_purging() && forest.admits() != Admits::Nothing;

@@ -33,10 +33,13 @@ pub enum PersonChange<'a> {
     /// Replaces a deletion that is still at this step. The command's room, if any, has kept entries of the user.
     Progress(Deletion),
     /// Clears the title and `meta` of the command's room, if the user set them. Without a room, it ends the delay before
-    /// the user's files are removed.
+    /// the user's files are removed. With a room, it also does a step of removing the user from the author index.
     ClearTexts,
     Device(DeviceId, DeviceChange<'a>),
     Repair(Repair<'a>),
+    /// A step of indexing earlier history by author. Only a primary proposes it.
+    #[doc(hidden)]
+    Backfill(&'a [u8]),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +55,7 @@ pub enum Hiding {
 pub(crate) struct Place {
     /// An index into the tenant's shards.
     pub(crate) shard: U16,
-    /// 0 the profile, 1 memberships, 2 blocks, 3 entries.
+    /// 0 the profile, 1 memberships, 2 blocks, 3 entries, 4 the author index.
     pub(crate) phase: u8,
     /// The next room.
     pub(crate) slot: U32,
@@ -136,6 +139,7 @@ impl<'a> PersonChange<'a> {
             Self::ClearTexts => out.put_u8(6),
             Self::Device(id, change) => out.put_u8(7).and(out.put(&id)).and(change.encode(out)),
             Self::Repair(repair) => out.put_u8(20).and(out.put(&repair.to_bytes()?)),
+            Self::Backfill(step) => out.put_u8(21).and_then(|()| out.put_long(step)),
         }
     }
 
@@ -160,6 +164,7 @@ impl<'a> PersonChange<'a> {
             6 => Self::ClearTexts,
             7 => Self::Device(fields.array()?, DeviceChange::decode(fields)?),
             20 => Self::Repair(Repair::decode(fields)?),
+            21 => Self::Backfill(fields.long()?),
             _ => return Err(Malformed),
         })
     }

@@ -78,6 +78,30 @@ def test_every_kind_of_row_keeps_its_effect(tmp_path: Path, source: str) -> None
         wait_until("the failed webhook is sent", lambda: any(it["data"]["room"] == "team" for it in outside.events))
 
 
+def test_earlier_history_is_indexed_by_author(tmp_path: Path) -> None:
+    unpack("rows", tmp_path)
+    with Stored(tmp_path / "cluster", WRITTEN + HOUR) as site:
+        call = site.start().backend()
+        site.await_newest_release(1)
+        wait_until("the index is complete", lambda: site["a"].metric("unindexed_rooms") == 0)
+
+        def messages_of_ada() -> set[str]:
+            page = call("history", room="team", limit=100, consistency="linearizable")
+            own = [it for it in page["messages"] if it["author"] == "ada" and it["kind"] == "message"]
+            return {it["seq"] for it in own if not it.get("erased")}
+
+        exported = []
+        page = {"more": True, "cursor": None}
+        while page["more"]:
+            page = call("user_export", user="ada", after=page["cursor"])
+            exported += page["entries"]
+        assert set() < messages_of_ada() <= {it["event"]["seq"] for it in exported if it["room"] == "team"}
+
+        call("user_delete", user="ada", erase=True)
+        call.await_deletion("ada")
+        assert not messages_of_ada()
+
+
 def test_a_cursor_of_the_change_stream_continues(tmp_path: Path) -> None:
     recorded = unpack("rows", tmp_path)
     with Stored(tmp_path / "cluster", WRITTEN + HOUR) as site:

@@ -204,6 +204,9 @@ pub enum ClientEvent {
     Remains(Box<Remains>),
     #[doc(hidden)]
     WrongWipe(Box<WrongWipe>),
+    /// The description of a text that the author index lacks.
+    #[doc(hidden)]
+    MissedAuthor(String),
     #[doc(hidden)]
     EdgeLimit(LimitReport),
     /// A table of what a large run has counted.
@@ -274,6 +277,7 @@ impl fmt::Display for ClientEvent {
             Self::Notice(notice) => write!(f, "operation: {notice:?}"),
             Self::Remains(remains) => remains.fmt(f),
             Self::WrongWipe(wrong) => wrong.fmt(f),
+            Self::MissedAuthor(missed) => f.write_str(missed),
             Self::EdgeLimit(LimitReport { history, replica, entry, limit, .. }) => {
                 write!(
                     f,

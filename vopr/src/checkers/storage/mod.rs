@@ -1,5 +1,6 @@
 //! Checkers of what is on disk: durability, checkpoints, erasure, retention and capacity.
 
+pub(super) mod authors;
 pub mod capacity;
 pub mod checkpoint;
 pub mod disk;
