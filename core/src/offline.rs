@@ -473,7 +473,7 @@ pub fn verify_sealed(sealing: Option<&dyn Sealing>, read: &mut ReadAt<'_>) -> Re
     let Some(checkpoint) = superblock.checkpoint.checkpoint() else {
         return Ok(Verified { is_complete: true, ..verified });
     };
-    let mut opening = Opening::new(chat::forest_shape(limits, layout), checkpoint);
+    let mut opening = Opening::with_packing(chat::forest_shape(limits, layout), checkpoint, chat::PACKING);
     while let Some(reference) = opening.wanted().first().copied() {
         if !verified.examine(&mut blocks, &reference) {
             // The blocks that this one references are unknown, but its siblings can still be

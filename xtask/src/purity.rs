@@ -27,6 +27,7 @@ const ALLOWED: &[&str] = &[
     "litemap",
     "memchr",
     "ppv-lite86",
+    "once_cell",
     "prost",
     "rand_chacha",
     "rand_core",

@@ -18,7 +18,6 @@ use super::tables::{
 };
 use super::{Chat, is_room_id, is_room_name, legacy};
 use crate::store::history::record::SEQ_MAX;
-use crate::store::sector::is_zero;
 use crate::types::TenantId;
 use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;
@@ -152,7 +151,7 @@ fn restore_retention(chat: &mut Chat) -> Result<(), Malformed> {
     }
     let rows = chat.forest.used_slots(tables::RETENTION).filter(|_| chat.limits.marks > 0);
     for slot in rows.filter(|slot| *slot >= chat.rooms.len()) {
-        require(is_zero(chat.forest.slot(tables::RETENTION, slot)))?;
+        require(tables::marks(&chat.forest, RoomId(slot)).is_blank())?;
     }
     require(TenantRow::all(&chat.forest).all(|(slot, row)| chat.retention.restore_tenant(slot, row)))
 }
@@ -244,7 +243,7 @@ fn room_of_row(chat: &Chat, id: RoomId) -> Result<RoomId, Malformed> {
 }
 
 fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
-    for (id, details) in Details::all(&chat.forest) {
+    for (id, details) in Details::copies(&chat.forest) {
         require(chat.rooms.has_slot(id) && (chat.has_rows() || details.flags < tables::HAS_MEMBER_ROWS))?;
         RoomKind::from_code(details.kind & !tables::ENCRYPTED)?;
         require(chat.has_rows() || !details.is_encrypted())?;
@@ -255,7 +254,7 @@ fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
         require(!details.has(tables::DELETED) || details.as_bytes() == Details::deleted(head).as_bytes())?;
         let slot = details.settings.get().checked_sub(1);
         require(slot.is_none_or(|slot| slot < chat.forest.slots(SettingsRow::TABLE)))?;
-        require(slot.is_none_or(|slot| SettingsRow::at(&chat.forest, slot).room.id() == id))?;
+        require(slot.is_none_or(|slot| SettingsRow::copy_of(&chat.forest, slot).room.id() == id))?;
         require(slot.is_some() || !details.has(tables::BY_BYTES))?;
     }
 
@@ -269,15 +268,15 @@ fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
         }
     }
 
-    for (id, origin) in Origin::all(&chat.forest) {
+    for (id, origin) in Origin::copies(&chat.forest) {
         room_of_row(chat, id)?;
-        require(origin.name.is_valid() && origin.creator.is_valid())?;
+        require(origin.name.is_valid() && !origin.name.bytes().contains(&0) && origin.creator.is_valid())?;
     }
     Ok(())
 }
 
 fn restore_settings(chat: &mut Chat) -> Result<(), Malformed> {
-    for (slot, row) in SettingsRow::all(&chat.forest) {
+    for (slot, row) in SettingsRow::copies(&chat.forest) {
         let id = room_of_row(chat, row.room.id())?;
         require(chat.details(id).settings.get() == slot + 1)?;
         require(row.chunks.iter().all(|chunk| chunk.from.get() <= chat.room_row(id).head))?;

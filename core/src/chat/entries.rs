@@ -203,7 +203,7 @@ impl Chat {
             return 0;
         }
 
-        let before = *Details::at(&self.forest, id);
+        let before = self.details(id);
         let position = before.base.get() + entry.seq;
         let has_members = before.has_members();
 
@@ -249,7 +249,7 @@ impl Chat {
             self.index_text(id.at(Position(position)), entry);
         }
 
-        Details::at(&self.forest, id).others.get()
+        self.details(id).others.get()
     }
 
     fn index_text(&mut self, id: MessageId, entry: &MessageEvent<'_>) {

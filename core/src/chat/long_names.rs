@@ -11,7 +11,7 @@ const ROOMS_PER_LONG_NAME: u32 = 8;
 
 impl Chat {
     /// Makes sure that these different users can get rows, as a command's last check. The table of long names is
-    /// created or doubled if they need it, which copies all tables.
+    /// created or doubled if they need it.
     pub(super) fn reserve_names<'a>(
         &mut self,
         users: impl IntoIterator<Item = &'a str>,

@@ -54,12 +54,14 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use self::state::{Done, NEVER_FULL, Refusal, SECOND, Turn};
+pub(crate) use self::tables::PACKING;
 use self::tables::{Counters, Row as _, require};
 use crate::machine::{At, Machine, PutAnswer, Unanswered};
 use crate::shard::map::SYSTEM;
 use crate::store::forest::Forest;
 use crate::store::history::reader::Blocks;
 use crate::store::layout::Layout;
+use crate::store::pages::Packing;
 use crate::types::ShardId;
 use crate::wire::chat::COMMANDS_MAX;
 use crate::wire::codec::{Malformed, Reader};
@@ -104,8 +106,19 @@ impl Chat {
     /// If the limits or the shape are invalid.
     #[must_use]
     pub fn with_seed(limits: Limits, layout: &Layout, seed: u64) -> Self {
+        Self::with_packing(limits, layout, seed, PACKING)
+    }
+
+    /// Like [`Self::new`], but it keeps even its first rooms as a large shard keeps its later ones. For tests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn packed(limits: Limits, layout: &Layout) -> Self {
+        Self::with_packing(limits, layout, 0, Packing { plain_pages: 0, dense_rooms: 2, ..PACKING })
+    }
+
+    fn with_packing(limits: Limits, layout: &Layout, seed: u64, packing: Packing) -> Self {
         assert!(limits.is_sane(), "limits are checked where they come from: {limits:?}");
-        Self::over(limits, seed, Forest::new(forest_shape(&limits, layout)))
+        Self::over(limits, seed, Forest::with_packing(forest_shape(&limits, layout), packing))
     }
 }
 
@@ -311,7 +324,7 @@ impl Machine for Chat {
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(self.forest.pages().bytes());
+        self.forest.pages().encode(out);
         self.forest.rows.encode_notes(out);
     }
 

@@ -85,7 +85,7 @@ impl Chat {
             op: 0,
             fence: Fence::default(),
             reset_time: None,
-            rooms: Rooms::new(limits.rooms, seed),
+            rooms: Rooms::new(&forest, seed),
             dedup: Dedup::new(&limits, seed),
             presence: Presence::new(&limits, seed),
             retention: Retention::new(&limits),
@@ -115,7 +115,7 @@ impl Chat {
         let limits = tables::current_limits(self.formatted, &self.forest);
         let seed = self.seed;
         self.limits = limits;
-        self.rooms = Rooms::new(limits.rooms, seed);
+        self.rooms = Rooms::new(&self.forest, seed);
         self.dedup = Dedup::new(&limits, seed);
         self.presence = Presence::new(&limits, seed);
         self.legacy.threads = Threads::new(&limits, seed);

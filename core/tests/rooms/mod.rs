@@ -15,6 +15,7 @@ mod late_writes;
 mod lifecycle;
 mod long_names;
 mod markers;
+mod memory;
 mod parents;
 pub(crate) mod purges;
 mod receipts;

@@ -239,7 +239,7 @@ fn only_keys_that_are_ahead_wait_for_a_fast_clock() {
 #[test]
 fn tables_grow_by_themselves_until_the_budget_ends() {
     let mut cluster = Cluster::with_limits(Limits { rooms: 4, present: 4, ..small() });
-    cluster.memory_budget = 100_000;
+    cluster.memory_budget = 18_000;
     let harness = &mut Harness::on(cluster.upgraded());
     let mut ada = harness.user(0, "ada");
     for number in 0..14 {

@@ -259,8 +259,10 @@ impl World<'_> {
             self.processes[place].binary = self.processes[self.host_of(place)].binary;
             let process = &self.processes[place];
             let zone = process.disk.as_ref().expect("replicas have disks").beginning(SUPERBLOCK_ZONE);
-            let (machine, pool) =
-                (Chat::new(self.groups[&process.shard].config.limits, &self.layout()), process.pool.clone());
+            // Each start has its own seed, so replicas with packed and with plain rooms must write equal checkpoints.
+            let new_machine = if seed[0].is_multiple_of(2) { Chat::packed } else { Chat::new };
+            let machine = new_machine(self.groups[&process.shard].config.limits, &self.layout());
+            let pool = process.pool.clone();
             let sealing = process.sealing.clone().map(|sealing| sealing as Arc<dyn Sealing>);
             let mut timeouts = timeouts.clone();
             if sealing.as_ref().is_some_and(|sealing| sealing.before().is_some()) {

@@ -27,7 +27,7 @@ pub(crate) const TENANTS: [TenantId; 3] = [TenantId(6), TenantId(7), TenantId(8)
 /// The share of the runs with the reference model.
 const WITH_GREED: Ppm = 150_000;
 /// Memory for no growth of the rooms, and for one step.
-const BUDGETS: [u64; 2] = [0, 150_000];
+const BUDGETS: [u64; 2] = [0, 30_000];
 /// The model's tenants leave rooms for the other workloads, which expect no refusal.
 pub(super) const MODEL_PERCENT: u8 = 15;
 /// More than any share allows, also after the operator has grown the table of rooms.

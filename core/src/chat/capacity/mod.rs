@@ -2,8 +2,8 @@
 
 mod growth;
 
-use super::tables::{self, Row as _, TABLE_MAX, ThreadRow};
-use super::{Chat, Done, Turn, checkpoint, legacy};
+use super::tables::{self, Row as _, SettingsRow, TABLE_MAX, ThreadRow};
+use super::{Chat, Done, Turn, legacy};
 use crate::errors::ErrorCode;
 use crate::wire::rooms::Capacity;
 
@@ -45,8 +45,7 @@ impl Chat {
         self.rules().rooms && !self.is_extended() && !has_tried
     }
 
-    /// Raises the sizes of tables. It copies them and rebuilds their indexes, which pauses the shard about as long
-    /// as restoring them from a checkpoint does.
+    /// Raises the sizes of tables. It visits no row.
     pub(super) fn grow(&mut self, turn: Turn, wanted: Capacity) -> Done {
         let wanted = if self.has_rows() {
             Capacity { members: 0, threads: 0, annotations: 0, ..wanted }
@@ -87,8 +86,22 @@ impl Chat {
             legacy::put_hand(&mut self.forest, sizes.threads, hand);
         }
 
-        self.clear_indexes();
-        checkpoint::reindex(self).expect("the rows were valid before they were copied");
+        self.grow_indexes(sizes);
         Ok(turn.outcome())
+    }
+
+    /// Raises the limits of the indexes, which take their memory as rows are added.
+    fn grow_indexes(&mut self, sizes: Capacity) {
+        self.limits = tables::current_limits(self.formatted, &self.forest);
+        self.rooms.grow(sizes.rooms);
+        self.dedup.grow(&self.limits);
+        self.presence.grow(&self.limits);
+        self.changes.grow(&self.forest);
+        self.settings.grow(self.forest.slots(SettingsRow::TABLE));
+        self.revocations.slots.grow(sizes.revocations);
+
+        self.legacy.threads.grow(sizes.threads);
+        self.legacy.members.slots.grow(sizes.members);
+        self.legacy.annotations.slots.grow(sizes.annotations);
     }
 }

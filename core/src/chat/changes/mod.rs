@@ -47,7 +47,7 @@ impl Chat {
         earlier.chain(tables::change_shapes(self.limits.rooms, deletions)).collect()
     }
 
-    /// Adds the tables, which copies all others. The list of deletions is as long as the table of rooms, if that fits.
+    /// Adds the tables. The list of deletions is as long as the table of rooms, if that fits.
     pub(super) fn track_changes(&mut self, turn: Turn) -> Done {
         if !turn.rules.change_stream {
             return Err(turn.refused(ErrorCode::UpgradePending));

@@ -90,12 +90,12 @@ fn check(chat: &Chat, query: &ChangesQuery<'_>, at: &Position) -> Result<(), Err
 fn check_withheld(chat: &Chat, query: &ChangesQuery<'_>, at: &Position) -> Result<(), ErrorCode> {
     let Some(note) = chat.history_note() else { return Ok(()) };
     let is_followed = |id: RoomId| {
-        chat.is_global(id)
-            && chat.room_row(id).tenant == query.tenant
+        chat.room_row(id).tenant == query.tenant
             && tables::room_name(&chat.forest, id).starts_with(query.prefix)
             && !chat.is_foreign(id)
     };
-    if has_read_before(at, note.waited_until) && chat.rooms.ids().any(is_followed) {
+    let global_rooms = || tables::global_rooms(&chat.forest).map(|(id, _)| id);
+    if has_read_before(at, note.waited_until) && global_rooms().any(is_followed) {
         // It is no longer known which rooms were left out.
         return Err(ErrorCode::CursorExpired);
     }
@@ -103,7 +103,7 @@ fn check_withheld(chat: &Chat, query: &ChangesQuery<'_>, at: &Position) -> Resul
     // A detached copy is never given again, so it holds up no consumer.
     let is_withheld = |id: RoomId| chat.withholds(id) && !chat.is_detached_copy(id) && is_followed(id);
     let needs_all = has_read_before(at, note.forked_at) || chat.is_other_history(chat.history_id);
-    if needs_all && chat.rooms.ids().any(is_withheld) { Err(ErrorCode::PeersAwaited) } else { Ok(()) }
+    if needs_all && global_rooms().any(is_withheld) { Err(ErrorCode::PeersAwaited) } else { Ok(()) }
 }
 
 /// Whether a consumer's last pass, or else its unfinished first pass, ends before a time.

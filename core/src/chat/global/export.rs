@@ -242,6 +242,7 @@ impl Chat {
     /// Adds the members, the settings and the records of erasures from a hash on.
     fn put_state(&self, source: &mut Source<'_>, id: RoomId, from: u64, items: &mut Items) {
         let settings = tables::settings(&self.forest, id);
+        let settings = settings.as_ref();
         source.scan(
             &self.forest,
             &concat(&[&[Tag::Version as u8], &id.to_be_bytes()]),

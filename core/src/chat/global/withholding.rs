@@ -138,16 +138,11 @@ impl Chat {
         }
     }
 
-    /// Sums up the waiting rooms for at most `limit` peers. It visits every room of a shard that has had a global one.
+    /// Sums up the waiting rooms for at most `limit` peers. It visits every global room.
     #[cold]
     pub(crate) fn awaited_peers(&self, limit: usize) -> Vec<AwaitedPeer> {
         let mut peers: Vec<AwaitedPeer> = Vec::new();
-        if self.forest.slots(GlobalRow::TABLE) == 0 {
-            return peers;
-        }
-
-        for id in self.rooms.ids() {
-            let Some(row) = tables::global(&self.forest, id) else { continue };
+        for (id, row) in tables::global_rooms(&self.forest) {
             let is_awaited = |at: &usize| row.state().awaited & (1_u8 << *at) != 0 && !self.is_foreign(id);
             for at in (0..REGIONS_MAX).filter(is_awaited) {
                 let tenant = self.room_row(id).tenant;

@@ -173,8 +173,18 @@ fn put_rooms(
             last_message(chat, room.id, last, blocks, &mut bytes)?;
         }
 
+        let settings = tables::settings(&chat.forest, room.id);
+        let shown_settings = settings.as_ref().filter(|_| !chat.withholds(room.id));
+
         // The item comes first in the answer, but depends on whether a message was found.
-        let item = item_of(chat, room.id, room.time, room.state, !bytes.is_empty());
+        let item = InboxItem {
+            room: tables::room_name(&chat.forest, room.id),
+            kind: chat.details(room.id).kind(),
+            title: shown_settings.map_or("", |settings| settings.title.get()),
+            time: room.time,
+            state: room.state,
+            has_last: !bytes.is_empty(),
+        };
         bytes.extend_from_slice(&room.rest);
         let item_at = bytes.len();
         item.encode(&mut bytes).expect(NEVER_FULL);
@@ -183,14 +193,6 @@ fn put_rooms(
         }
     }
     Ok(())
-}
-
-fn item_of(chat: &Chat, id: RoomId, time: u64, state: Membership, has_last: bool) -> InboxItem<'_> {
-    let room = tables::room_name(&chat.forest, id);
-    let kind = chat.details(id).kind();
-    let settings = tables::settings(&chat.forest, id).filter(|_| !chat.withholds(id));
-    let title = settings.map_or("", |settings| settings.title.get());
-    InboxItem { room, kind, title, time, state, has_last }
 }
 
 /// A room's last message with its latest edit.

@@ -44,6 +44,11 @@ impl Threads {
         Self { slots: Slots::new(limit), index: Index::new(limit), limit, seed }
     }
 
+    pub(crate) fn grow(&mut self, limit: u32) {
+        self.slots.grow(limit);
+        self.limit = limit;
+    }
+
     pub(crate) fn len(&self) -> u32 {
         self.slots.taken()
     }

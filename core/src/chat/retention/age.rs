@@ -28,7 +28,7 @@ impl Chat {
     pub(super) fn first_since(&self, id: RoomId, age_s: u32, end: u64, clock: u32) -> u64 {
         let now = u64::from(clock);
         let mut from = end;
-        for mark in tables::marks(&self.forest, id) {
+        for mark in tables::marks(&self.forest, id).iter() {
             let until = mark.until.get();
             if until == 0 {
                 break;
@@ -43,8 +43,7 @@ impl Chat {
 
     /// An upper bound on the time of a room's newest entry, in Unix nanoseconds.
     pub(in crate::chat) fn latest_time(&self, id: RoomId) -> u64 {
-        let newest =
-            (self.retention.marks > 0).then(|| tables::marks(&self.forest, id).first().copied()).flatten();
+        let newest = (self.retention.marks > 0).then(|| tables::newest_mark(&self.forest, id));
         let until = newest.map(|mark| u64::from(mark.until.get()) * SECOND).filter(|until| *until > 0);
         until.unwrap_or(u64::MAX).max(Counters::at(&self.forest, 0).frozen_until())
     }
@@ -61,7 +60,7 @@ impl Chat {
         let id = self.rooms.find(&self.forest, tenant, room)?;
         let position = self.base(id).saturating_add(seq);
         let mark =
-            tables::marks(&self.forest, id).iter().find(|it| (1..=position).contains(&it.from.get()))?;
+            *tables::marks(&self.forest, id).iter().find(|it| (1..=position).contains(&it.from.get()))?;
         Some((u64::from(mark.until.get()) * SECOND).max(Counters::at(&self.forest, 0).frozen_until()))
     }
 
@@ -72,11 +71,11 @@ impl Chat {
         }
 
         let now = seconds(time);
-        let marks = tables::marks(&self.forest, id);
-        if marks[0].until.get() > now {
+        if tables::newest_mark(&self.forest, id).until.get() > now {
             return;
         }
 
+        let marks = tables::marks(&self.forest, id);
         let life =
             marks.iter().rev().find(|mark| mark.until.get() > 0).map_or(0, |mark| now - mark.until.get());
         let width = self.retention.width(self.policy(id).oldest_s(), life);

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use crate::chat::Chat;
 use crate::chat::ids::RoomId;
-use crate::chat::tables::{self, GlobalRow, Row as _};
+use crate::chat::tables;
 use crate::types::TenantId;
 use crate::wire::global::{PeerProgress, PeerState};
 
@@ -46,16 +46,11 @@ impl Chat {
         peers
     }
 
-    /// Sums up the late peers of one tenant, or of all. It visits every room of a shard that has had a global one.
+    /// Sums up the late peers of one tenant, or of all. It visits every global room.
     #[cold]
     pub(crate) fn late_peers(&self, only: Option<TenantId>) -> Vec<LatePeer> {
         let mut late: Vec<LatePeer> = Vec::new();
-        if self.forest.slots(GlobalRow::TABLE) == 0 {
-            return late;
-        }
-
-        for id in self.rooms.ids() {
-            let Some(row) = tables::global(&self.forest, id) else { continue };
+        for (id, row) in tables::global_rooms(&self.forest) {
             let tables::Room { tenant, epoch, head, .. } = self.room_row(id);
             let lags = |at: usize| row.roles.is_linked(at) && self.base(id) + row.confirmed[at].get() < head;
             if only.is_some_and(|only| only != tenant)

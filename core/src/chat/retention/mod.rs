@@ -47,7 +47,7 @@ impl Chat {
 
     pub(super) fn first_at(&self, id: RoomId, clock: u32) -> u64 {
         let cut = self.forest.first(number(&self.forest, id));
-        if !self.retention.is_any() || self.details(id).has(tables::IMMUTABLE) {
+        if !self.retention.is_any() || tables::has_flag(&self.forest, id, tables::IMMUTABLE) {
             return cut;
         }
 
@@ -178,7 +178,9 @@ impl Chat {
     /// Advances the clock to the current entry, and cuts every room.
     pub(super) fn cut_off_all(&mut self) {
         self.advance_retention(self.reset_time.unwrap_or(self.timestamp));
-        self.rooms.ids().for_each(|id| self.cut_off(id));
+        if self.retention.is_any() {
+            self.rooms.ids().for_each(|id| self.cut_off(id));
+        }
     }
 
     pub(super) fn cut_off_tenant(&mut self, tenant: TenantId) {
@@ -221,7 +223,7 @@ impl Chat {
             let policy = tables::policy(&self.forest, id);
             rooms += u32::from(!policy.is_empty());
             tables::put_policy(into, id, policy);
-            tables::marks_mut(into, id).copy_from_slice(tables::marks(&self.forest, id));
+            tables::marks_mut(into, id).copy_from_slice(&tables::marks(&self.forest, id));
         }
 
         assert_eq!(self.retention.rooms, rooms);

@@ -13,7 +13,7 @@ use crate::chat::rows::packed::Packed as _;
 use crate::chat::rows::{Note, key_of};
 use crate::chat::state::Step;
 use crate::chat::tables::{
-    self, CHUNKS, Chunk, Details, GlobalRow, HAS_NOT_READ, Hash, MemberRow, Row as _, SettingsRow,
+    self, CHUNKS, Chunk, GlobalRow, HAS_NOT_READ, Hash, MemberRow, Row as _, SettingsRow,
 };
 use crate::store::rows::{Source, concat};
 
@@ -51,7 +51,7 @@ impl Markers {
 impl Chat {
     /// Counts an entry's bytes in the newest chunk, and cuts the chunks that exceed the limit.
     pub(in crate::chat) fn trim_bytes(&mut self, id: RoomId, position: u64, bytes: u64) {
-        let slot = Details::at(&self.forest, id).settings.get() - 1;
+        let slot = self.details(id).settings.get() - 1;
         let SettingsRow { retain_bytes, chunks, .. } = SettingsRow::at_mut(&mut self.forest, slot);
         let limit = retain_bytes.get();
         let mut has_dropped = false;

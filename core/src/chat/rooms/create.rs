@@ -191,7 +191,7 @@ impl Chat {
         U64::from_bytes(*digest.0.first_chunk().expect("32 bytes")) | 1
     }
 
-    /// Adds the table of global rooms unless the shard has it, which copies all others.
+    /// Adds the table of global rooms unless the shard has it.
     #[cold]
     pub(in crate::chat) fn add_global_table(&mut self) -> Result<(), ErrorCode> {
         // Tables are numbered without gaps.

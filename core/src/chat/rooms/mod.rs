@@ -31,6 +31,7 @@ pub(super) fn info(
 ) {
     let details = chat.details(id);
     let row = tables::settings(&chat.forest, id);
+    let row = row.as_ref();
     let is_unconfirmed = tables::global(&chat.forest, id)
         .is_some_and(|it| it.state().has(tables::CopyState::MADE_IMMUTABLE) && it.awaits_immutable());
     let texts = row.filter(|_| !chat.withholds(id));

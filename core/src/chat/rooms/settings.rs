@@ -74,6 +74,7 @@ impl Chat {
     fn has_settings(&self, id: RoomId, wanted: &Settings<'_>) -> bool {
         let details = self.details(id);
         let row = tables::settings(&self.forest, id);
+        let row = row.as_ref();
         wanted.title.is_none_or(|title| title == row.map_or("", |row| row.title.get()))
             && wanted.meta.is_none_or(|meta| meta == row.map_or("", |row| row.meta.get()))
             && wanted.slow_s.is_none_or(|seconds| seconds == details.slow_s.get())
@@ -125,7 +126,7 @@ impl Chat {
     }
 
     pub(in crate::chat) fn put_settings(&mut self, turn: Turn, id: RoomId, settings: &Settings<'_>) {
-        if needs_row(settings) && tables::settings(&self.forest, id).is_none() {
+        if needs_row(settings) && self.details(id).settings == 0 {
             let slot = self.settings.take();
             SettingsRow::at_mut(&mut self.forest, slot).room = StoredRoom::of(id);
             Details::at_mut(&mut self.forest, id).settings = (slot + 1).into();

@@ -151,7 +151,7 @@ fn shifted(time: u64, lead: i64) -> u64 {
 impl Chat {
     /// Whether a room may have rows of users. Most open rooms have none.
     pub(in crate::chat) fn has_members(&self, id: RoomId) -> bool {
-        self.is_extended() && Details::at(&self.forest, id).has_members()
+        self.details(id).has_members()
     }
 
     pub(in crate::chat) fn user_key(&self, tag: Tag, id: RoomId, user: &str) -> Bytes {

@@ -21,7 +21,7 @@ use self::new_rows::NewRows;
 use self::notes::SumNote;
 use self::packed::Packed as _;
 use super::ids::{MessageId, Position, RoomId};
-use super::tables::{Details, HAS_MEMBER_ROWS, Row as _};
+use super::tables::{self, Details, HAS_MEMBER_ROWS, Row as _};
 use super::{Chat, SECOND};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Bytes, ONLY_POINTERS, Source, TEXT, concat, notes_max};
@@ -195,7 +195,7 @@ impl Chat {
 
     /// Whether a room may have the kind of rows that this flag stands for.
     pub(super) fn may_have(&self, id: RoomId, flag: u8) -> bool {
-        self.has_rows() && (!self.is_extended() || Details::at(&self.forest, id).has(flag))
+        self.has_rows() && (!self.is_extended() || tables::has_flag(&self.forest, id, flag))
     }
 
     fn flag_room(&mut self, id: RoomId, flag: u8) {

@@ -19,7 +19,7 @@ impl Chat {
     /// The bytes that tenants divide. They fit the file, with the reserves for checkpoints and compaction.
     pub(super) fn shared_bytes(&self) -> u64 {
         let file = self.file_bytes();
-        let tables = self.forest.pages().bytes().len() as u64;
+        let tables = self.forest.pages().stored_bytes();
         let reserved = 2 * (tables + self.forest.shape().interval_bytes_max);
         (file.saturating_sub(reserved) / 5 * 3).max(file / 16)
     }
@@ -53,7 +53,7 @@ impl Chat {
         })
     }
 
-    /// Adds the table if it fits, which copies all others.
+    /// Adds the table if it fits.
     #[cold]
     pub(in crate::chat) fn start_counting(&mut self) {
         let mut shapes = self.forest.tables().collect();

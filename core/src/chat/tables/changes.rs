@@ -85,6 +85,13 @@ impl Changes {
         }
     }
 
+    pub(crate) fn grow(&mut self, forest: &Forest) {
+        if self.are_tracked() {
+            self.groups.resize(forest.slots(ChangeRow::TABLE).div_ceil(GROUP) as usize, 0);
+            self.slots.grow(forest.slots(DeletionRow::TABLE));
+        }
+    }
+
     /// Starts with tables that have just been added.
     pub(crate) fn begin(forest: &mut Forest, time: u64) -> Self {
         HorizonRow(time.into()).put(forest, HORIZONS);

@@ -118,6 +118,12 @@ impl GlobalRow {
     }
 }
 
+/// The global rooms in slot order. It skips the pages that have never had one.
+pub(crate) fn global_rooms(forest: &Forest) -> impl Iterator<Item = (RoomId, &GlobalRow)> {
+    let slots = (forest.slots(GlobalRow::TABLE) > 0).then(|| forest.used_slots(GlobalRow::TABLE));
+    slots.into_iter().flatten().map(RoomId).filter_map(|id| Some((id, global(forest, id)?)))
+}
+
 pub(crate) fn global(forest: &Forest, id: RoomId) -> Option<&GlobalRow> {
     (forest.slots(GlobalRow::TABLE) > 0).then(|| GlobalRow::at(forest, id)).filter(|row| row.room != 0)
 }

@@ -1,7 +1,7 @@
-//! A fixed-capacity hash index from keys to table slots, and a slot allocator.
+//! A hash index from keys to table slots, and a slot allocator.
 //!
-//! Invariant: an index never grows, never rehashes and is never iterated. Its load factor is at most one half,
-//! and removal leaves no tombstones. Nothing visible to clients or stored in a checkpoint depends on an entry's
+//! Invariant: an insertion rehashes at most one of [`PARTS`] parts, and nothing within the first capacity.
+//! Removal leaves no tombstones. Nothing visible to clients or stored in a checkpoint depends on an entry's
 //! cell, so replicas may use different hash seeds (H39).
 
 use alloc::vec;
@@ -9,22 +9,95 @@ use alloc::vec::Vec;
 
 use crate::prefetch::prefetch;
 
-/// A hash table of slots with a fixed capacity. The keys live in the table that owns it.
+/// The slots beyond the first capacity are divided into this many tables, which grow one at a time.
+const PARTS: usize = 256;
+
+/// A hash table of slots. The keys live in the table that owns it.
 pub(crate) struct Index {
-    /// `hash << 32 | slot + 1`; zero: empty. Linear probing.
-    cells: Vec<u64>,
-    mask: usize,
+    /// The slots below `first_slots`. It is at most half full.
+    first: Cells,
+    first_slots: u32,
+    /// The other slots, by the highest bits of their hash. Empty until there is one.
+    parts: Vec<Cells>,
 }
 
 impl Index {
-    /// An index for up to `capacity` slots, each below `u32::MAX`.
+    /// An index for slots below `u32::MAX`. Those below `capacity` need no further allocation.
     pub(crate) fn new(capacity: u32) -> Self {
-        let cells = (capacity as usize * 2).next_power_of_two().max(8);
-        Self { cells: vec![0; cells], mask: cells - 1 }
+        Self { first: Cells::new(capacity as usize * 2), first_slots: capacity, parts: Vec::new() }
     }
 
     /// The slot with this hash for which `is` holds.
     pub(crate) fn find(&self, hash: u32, is: impl Fn(u32) -> bool) -> Option<u32> {
+        self.first.find(hash, &is).or_else(|| self.find_in_part(hash, &is))
+    }
+
+    fn find_in_part(&self, hash: u32, is: &dyn Fn(u32) -> bool) -> Option<u32> {
+        self.parts.get(part_of(hash))?.find(hash, is)
+    }
+
+    pub(crate) fn prefetch(&self, hash: u32) {
+        self.first.prefetch(hash);
+        if let Some(part) = self.parts.get(part_of(hash)) {
+            part.prefetch(hash);
+        }
+    }
+
+    /// The slot that most likely has this hash. Does not compare keys.
+    pub(crate) fn guess(&self, hash: u32) -> Option<u32> {
+        self.find(hash, |_| true)
+    }
+
+    /// Adds a slot. The caller guarantees that the key and the slot are absent.
+    pub(crate) fn insert(&mut self, hash: u32, slot: u32) {
+        let cells = if slot < self.first_slots { &mut self.first } else { self.part_with_space(hash) };
+        cells.insert(hash, slot);
+    }
+
+    /// The part for a hash, which doubles first if it is three quarters full.
+    #[inline(never)]
+    fn part_with_space(&mut self, hash: u32) -> &mut Cells {
+        self.parts.resize_with(PARTS, || Cells::new(0));
+        let part = &mut self.parts[part_of(hash)];
+
+        if 4 * part.used >= 3 * part.cells.len() {
+            let old = core::mem::replace(part, Cells::new(2 * part.cells.len()));
+            for (hash, slot) in old.cells.into_iter().filter(|cell| *cell != 0).map(split) {
+                part.insert(hash, slot);
+            }
+        }
+        part
+    }
+
+    /// Removes a slot.
+    ///
+    /// # Panics
+    /// If the slot is not in the index, which is a bug in the caller.
+    pub(crate) fn remove(&mut self, hash: u32, slot: u32) {
+        let cells = if slot < self.first_slots { &mut self.first } else { &mut self.parts[part_of(hash)] };
+        cells.remove(hash, slot);
+    }
+}
+
+fn part_of(hash: u32) -> usize {
+    (hash >> (u32::BITS - PARTS.ilog2())) as usize
+}
+
+/// A hash table with linear probing and a fixed size.
+struct Cells {
+    /// `hash << 32 | slot + 1`; zero: empty.
+    cells: Vec<u64>,
+    mask: usize,
+    used: usize,
+}
+
+impl Cells {
+    fn new(at_least: usize) -> Self {
+        let cells = at_least.next_power_of_two().max(8);
+        Self { cells: vec![0; cells], mask: cells - 1, used: 0 }
+    }
+
+    fn find(&self, hash: u32, is: impl Fn(u32) -> bool) -> Option<u32> {
         let mut at = hash as usize & self.mask;
         while self.cells[at] != 0 {
             let (found, slot) = split(self.cells[at]);
@@ -37,30 +110,21 @@ impl Index {
     }
 
     /// Prefetches this hash's home cell and the next one, which shows whether probing continues.
-    pub(crate) fn prefetch(&self, hash: u32) {
+    fn prefetch(&self, hash: u32) {
         let home = hash as usize & self.mask;
         prefetch(&self.cells[home..=(home + 1).min(self.mask)]);
     }
 
-    /// The slot that most likely has this hash. Does not compare keys.
-    pub(crate) fn guess(&self, hash: u32) -> Option<u32> {
-        self.find(hash, |_| true)
-    }
-
-    /// Adds a slot. The caller guarantees that the key is absent and the index is not full.
-    pub(crate) fn insert(&mut self, hash: u32, slot: u32) {
+    fn insert(&mut self, hash: u32, slot: u32) {
         let mut at = hash as usize & self.mask;
         while self.cells[at] != 0 {
             at = (at + 1) & self.mask;
         }
         self.cells[at] = u64::from(hash) << 32 | u64::from(slot + 1);
+        self.used += 1;
     }
 
-    /// Removes a slot.
-    ///
-    /// # Panics
-    /// If the slot is not in the index, which is a bug in the caller.
-    pub(crate) fn remove(&mut self, hash: u32, slot: u32) {
+    fn remove(&mut self, hash: u32, slot: u32) {
         let mut hole = hash as usize & self.mask;
         while split(self.cells[hole]) != (hash, slot) {
             assert!(self.cells[hole] != 0, "a slot is removed from the index that holds it");
@@ -79,6 +143,7 @@ impl Index {
         }
 
         self.cells[hole] = 0;
+        self.used -= 1;
     }
 }
 
@@ -219,8 +284,8 @@ mod tests {
             /// Uses few hash values, so that every removal is inside a probe cluster, including one that wraps
             /// around.
             #[test]
-            fn an_index_finds_exactly_its_entries(steps in prop::collection::vec((0u32..16, any::<bool>()), 1..200)) {
-                let mut index = Index::new(16);
+            fn an_index_finds_exactly_its_entries(steps in prop::collection::vec((0u32..16, any::<bool>()), 1..200), capacity in 0u32..=16) {
+                let mut index = Index::new(capacity);
                 let mut model = BTreeMap::new();
                 for (key, put) in steps {
                     let hash = [0u32, 1, 30, 31][key as usize % 4];

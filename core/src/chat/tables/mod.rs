@@ -40,7 +40,7 @@ pub(super) use self::{
 use super::ids::RoomId;
 use super::names::StoredName;
 use crate::store::forest::Forest;
-use crate::store::pages::TableShape;
+use crate::store::pages::{Packing, TableShape};
 use crate::store::sector::is_zero;
 use crate::wire::chat::SHORT_NAME_MAX;
 use crate::wire::codec::Malformed;
@@ -50,6 +50,19 @@ const ROOMS: usize = 0;
 pub(super) const RETENTION: usize = 7;
 /// All room names, concatenated. Each row is a full page, so the bytes are contiguous.
 pub(super) const NAMES: usize = 9;
+
+/// The tables with a row for each room that is mostly zeros. The first 4 MB of each stay plain, for speed.
+pub(crate) const PACKING: Packing = Packing {
+    tables: 1 << RETENTION
+        | 1 << Details::TABLE
+        | 1 << Origin::TABLE
+        | 1 << SettingsRow::TABLE
+        | 1 << BytesRow::TABLE,
+    plain_pages: 1024,
+    dense_rooms: DENSE_ROOMS,
+};
+/// The most rooms for which an index is allocated in advance.
+const DENSE_ROOMS: u32 = 1 << 18;
 
 /// Numbers the tables whose rows have a fixed size, and gives each the type of its slots.
 macro_rules! tables {
@@ -95,8 +108,23 @@ pub(super) trait Row: FromBytes + IntoBytes + Immutable + KnownLayout + Sized + 
     }
 
     fn at(forest: &Forest, slot: Self::Slot) -> &Self {
+        debug_assert!(PACKING.tables >> Self::TABLE & 1 == 0, "a packed row is read with `copy_of`");
         Self::ref_from_bytes(forest.slot(Self::TABLE, slot.into()))
             .unwrap_or_else(|_| panic!("rows have the size of their table"))
+    }
+
+    /// A copy of a row, which may be packed.
+    fn copy_of(forest: &Forest, slot: Self::Slot) -> Self {
+        let mut row = Self::new_zeroed();
+        forest.read_slot(Self::TABLE, slot.into(), row.as_mut_bytes());
+        row
+    }
+
+    /// Copies of the rows in use, in slot order.
+    fn copies(forest: &Forest) -> impl Iterator<Item = (Self::Slot, Self)> {
+        let rows =
+            forest.used_slots(Self::TABLE).map(|slot| (slot.into(), Self::copy_of(forest, slot.into())));
+        rows.filter(|(_, row)| !is_zero(row.as_bytes()))
     }
 
     fn at_mut(forest: &mut Forest, slot: Self::Slot) -> &mut Self {

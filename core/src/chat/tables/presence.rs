@@ -3,13 +3,12 @@
 //! Invariant: a user is present in a room while at least one edge session holds a *stay* for them. Subscribers
 //! see only the first session's enter and the last session's leave. It reports users by their [`StoredName`].
 
-use alloc::vec;
 use alloc::vec::Vec;
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{Hash, Index, Row as _, Slots, put_at};
+use super::{DENSE_ROOMS, Hash, Index, Row as _, Slots, put_at};
 use crate::chat::ids::RoomId;
 use crate::chat::names::{StoredName, UserName};
 use crate::shard::limits::Limits;
@@ -71,7 +70,7 @@ pub(crate) struct Presence {
     stays: Vec<Stay>,
     stay_slots: Slots,
     stay_index: Index,
-    /// First person of each room.
+    /// First person of each room, up to the last room that has had one.
     heads: Vec<u32>,
     seed: u64,
 }
@@ -85,9 +84,18 @@ impl Presence {
             stays: Vec::with_capacity(limits.present as usize),
             stay_slots: Slots::new(limits.present),
             stay_index: Index::new(limits.present),
-            heads: vec![NONE; limits.rooms as usize],
+            heads: Vec::with_capacity(limits.rooms.min(DENSE_ROOMS) as usize),
             seed,
         }
+    }
+
+    pub(crate) fn grow(&mut self, limits: &Limits) {
+        self.people_slots.grow(limits.present);
+        self.stay_slots.grow(limits.present);
+    }
+
+    fn head(&self, room: RoomId) -> u32 {
+        self.heads.get(room.index()).copied().unwrap_or(NONE)
     }
 
     pub(crate) fn enter(
@@ -156,7 +164,7 @@ impl Presence {
         mut gone: impl FnMut(&mut Forest, &str),
     ) {
         for slot in 0..self.stays.len() as u32 {
-            if self.heads[room.index()] == NONE {
+            if self.head(room) == NONE {
                 return;
             }
             let person = self.people[self.stays[slot as usize].person as usize];
@@ -180,7 +188,7 @@ impl Presence {
     /// Users present in a room, in no particular order.
     pub(crate) fn in_room(&self, room: RoomId) -> impl Iterator<Item = &str> {
         let person = |slot: u32| self.people.get(slot as usize);
-        core::iter::successors(person(self.heads[room.index()]), move |now| person(now.next))
+        core::iter::successors(person(self.head(room)), move |now| person(now.next))
             .map(|person| person.user.as_str())
     }
 
@@ -240,7 +248,8 @@ impl Presence {
     }
 
     fn put_person(&mut self, slot: u32, room: RoomId, user: UserName) {
-        let next = self.heads[room.index()];
+        self.heads.resize(self.heads.len().max(room.index() + 1), NONE);
+        let next = self.head(room);
         let person = Person { room, user, sessions: 0, next, previous: NONE };
         put_at(&mut self.people, slot, person);
         if let Some(next) = self.people.get_mut(next as usize) {

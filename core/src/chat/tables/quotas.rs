@@ -4,11 +4,10 @@
 //! configuration, so replicas need not agree on a configuration.
 
 use alloc::collections::BTreeMap;
-use alloc::vec;
 use alloc::vec::Vec;
 
-use super::Name;
 use super::user_sums::{UserSums, user_tag};
+use super::{DENSE_ROOMS, Name};
 use crate::chat::ids::RoomId;
 use crate::chat::names::StoredName;
 use crate::errors::ErrorCode;
@@ -54,7 +53,8 @@ pub(crate) struct QuotaUsage {
     tenants: Vec<(TenantId, Counts)>,
     users: BTreeMap<(TenantId, Name), Counts>,
     present: UserSums,
-    /// Each room's threads. Those of a deleted room are swept later, and no longer count.
+    /// Each room's threads in the table, up to the last room that has had one.
+    /// Those of a deleted room are swept later, and no longer count.
     threads: Vec<u32>,
 }
 
@@ -64,7 +64,7 @@ impl QuotaUsage {
             tenants: Vec::with_capacity(TENANTS),
             users: BTreeMap::new(),
             present: UserSums::default(),
-            threads: vec![0; rooms as usize],
+            threads: Vec::with_capacity(rooms.min(DENSE_ROOMS) as usize),
         }
     }
 
@@ -113,23 +113,26 @@ impl QuotaUsage {
     }
 
     pub(crate) fn add_threads(&mut self, tenant: TenantId, room: RoomId, threads: i32) {
+        self.threads.resize(self.threads.len().max(room.index() + 1), 0);
         self.threads[room.index()] = self.threads[room.index()].saturating_add_signed(threads);
         self.add(Table::Threads, tenant, "", threads);
     }
 
     pub(crate) fn forget_threads(&mut self, tenant: TenantId, room: RoomId) {
-        self.add_threads(tenant, room, -self.threads[room.index()].cast_signed());
+        let threads = self.threads.get_mut(room.index()).map_or(0, core::mem::take);
+        self.add(Table::Threads, tenant, "", -threads.cast_signed());
     }
 
     /// The same usage without the tenants that have no rows, for comparison.
     #[cfg(test)]
     pub(crate) fn trimmed(&self) -> Self {
         let tenants = self.tenants.clone().into_iter().filter(|(_, counts)| *counts != Counts::default());
+        let rooms = self.threads.iter().rposition(|threads| *threads > 0).map_or(0, |last| last + 1);
         Self {
             tenants: tenants.collect(),
             users: self.users.clone(),
             present: self.present.clone(),
-            threads: self.threads.clone(),
+            threads: self.threads[..rooms].to_vec(),
         }
     }
 

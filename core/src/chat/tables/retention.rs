@@ -1,14 +1,16 @@
 //! The retention rules of tenants and rooms, and the marks that track the age of messages.
 
 use alloc::vec::Vec;
+use core::ops::Deref;
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros as _, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{Counters, RETENTION, Row as _};
+use super::{Counters, RETENTION, ROW_MAX, Row as _};
 use crate::chat::ids::RoomId;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
+use crate::store::sector::is_zero;
 use crate::types::TenantId;
 use crate::wire::retention::Policy;
 
@@ -108,15 +110,45 @@ pub(crate) fn put_policy(forest: &mut Forest, room: RoomId, policy: Policy) {
 }
 
 pub(crate) fn policy(forest: &Forest, room: RoomId) -> Policy {
-    let row = forest.slot(RETENTION, room.0);
+    let mut row = [0; RULES];
+    forest.read_slot(RETENTION, room.0, &mut row);
     let word = |at: usize| u32::from_le_bytes([row[at], row[at + 1], row[at + 2], row[at + 3]]);
     Policy { messages: word(0), age_s: word(4) }
 }
 
-/// A room's marks, the newest first.
-pub(crate) fn marks(forest: &Forest, room: RoomId) -> &[Mark] {
-    <[Mark]>::ref_from_bytes(&forest.slot(RETENTION, room.0)[RULES..])
-        .expect("rows have the size of their table")
+/// A copy of a room's row, which dereferences to its marks, the newest first.
+pub(crate) struct RoomMarks {
+    row: [u8; ROW_MAX],
+    len: usize,
+}
+
+impl RoomMarks {
+    /// Whether the room has neither rules nor marks.
+    pub(crate) fn is_blank(&self) -> bool {
+        is_zero(&self.row[..self.len])
+    }
+}
+
+impl Deref for RoomMarks {
+    type Target = [Mark];
+
+    fn deref(&self) -> &[Mark] {
+        <[Mark]>::ref_from_bytes(&self.row[RULES..self.len]).expect("rows have the size of their table")
+    }
+}
+
+#[inline]
+pub(crate) fn marks(forest: &Forest, room: RoomId) -> RoomMarks {
+    let mut marks =
+        RoomMarks { row: [0; ROW_MAX], len: forest.shape().tables[RETENTION].slot_bytes as usize };
+    forest.read_slot(RETENTION, room.0, &mut marks.row[..marks.len]);
+    marks
+}
+
+pub(crate) fn newest_mark(forest: &Forest, room: RoomId) -> Mark {
+    let mut start = [0; RULES + size_of::<Mark>()];
+    forest.read_slot(RETENTION, room.0, &mut start);
+    Mark::read_from_bytes(&start[RULES..]).expect("it has the size of a mark")
 }
 
 pub(crate) fn marks_mut(forest: &mut Forest, room: RoomId) -> &mut [Mark] {

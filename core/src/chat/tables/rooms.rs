@@ -50,8 +50,14 @@ pub(crate) struct Rooms {
 }
 
 impl Rooms {
-    pub(crate) fn new(limit: u32, seed: u64) -> Self {
-        Self { len: 0, free: BTreeSet::new(), index: Index::new(limit), seed, limit }
+    pub(crate) fn new(forest: &Forest, seed: u64) -> Self {
+        let limit = forest.slots(ROOMS);
+        let index = Index::new(limit.min(forest.pages().packing().dense_rooms));
+        Self { len: 0, free: BTreeSet::new(), index, seed, limit }
+    }
+
+    pub(crate) fn grow(&mut self, limit: u32) {
+        self.limit = limit;
     }
 
     pub(crate) fn len(&self) -> u32 {
@@ -201,8 +207,8 @@ fn name_ends_before(forest: &Forest, id: RoomId) -> usize {
 
 /// A room's name, or `None` if the row is invalid.
 pub(crate) fn room_name_bytes(forest: &Forest, id: RoomId) -> Option<&[u8]> {
-    if details(forest, id).has(RENAMED) {
-        return Some(Origin::at(forest, id).name.bytes());
+    if has_flag(forest, id, RENAMED) {
+        return origin_name(forest, id);
     }
 
     let (_, name) = forest.slot(ROOMS, id.0).split_at(ROOM_HEAD);
@@ -212,6 +218,14 @@ pub(crate) fn room_name_bytes(forest: &Forest, id: RoomId) -> Option<&[u8]> {
             forest.table(NAMES).get(names)
         }
         _ => name[1..].get(..name[0].into()),
+    }
+}
+
+/// The name in a room's [`Origin`]. A valid name has no zero byte, so a packed row has it in one piece.
+fn origin_name(forest: &Forest, id: RoomId) -> Option<&[u8]> {
+    match forest.packed_start(Origin::TABLE, id.0) {
+        Some(start) => Some(&start[..start.len().min(ROOM_NAME_MAX)]),
+        None => Some(Origin::ref_from_bytes(forest.slot(Origin::TABLE, id.0)).ok()?.name.bytes()),
     }
 }
 
@@ -248,10 +262,10 @@ pub(crate) fn prefetch_room(forest: &Forest, id: RoomId, limits: &Limits) {
     prefetch(forest.slot(ROOMS, id.0));
     prefetch(&forest.slot(ROOMS, id.0.saturating_sub(1))[ROOM_HEAD..ROOM]);
     if limits.marks > 0 {
-        prefetch(&forest.slot(RETENTION, id.0)[..RULES + size_of::<Mark>()]);
+        forest.prefetch_slot(RETENTION, id.0, RULES + size_of::<Mark>());
     }
     if forest.slots(Details::TABLE) > 0 {
-        prefetch(forest.slot(Details::TABLE, id.0));
+        forest.prefetch_slot(Details::TABLE, id.0, size_of::<Details>());
     }
 }
 
@@ -355,7 +369,17 @@ pub(crate) struct SettingsRow {
 
 /// A room's details, also in a shard without that table.
 pub(crate) fn details(forest: &Forest, id: RoomId) -> Details {
-    if forest.slots(Details::TABLE) > 0 { *Details::at(forest, id) } else { Details::new_zeroed() }
+    if forest.slots(Details::TABLE) > 0 { Details::copy_of(forest, id) } else { Details::new_zeroed() }
+}
+
+/// Whether a room's details have a flag. It unpacks only the start of the row.
+pub(crate) fn has_flag(forest: &Forest, id: RoomId, flag: u8) -> bool {
+    const FLAGS: usize = core::mem::offset_of!(Details, flags);
+    let mut start = [0; FLAGS + 1];
+    if forest.slots(Details::TABLE) > 0 {
+        forest.read_slot(Details::TABLE, id.0, &mut start);
+    }
+    start[FLAGS] & flag != 0
 }
 
 /// What is subtracted from a room's positions to get its sequences.
@@ -363,11 +387,11 @@ pub(crate) fn base(forest: &Forest, id: RoomId) -> u64 {
     details(forest, id).base.get()
 }
 
-pub(crate) fn settings(forest: &Forest, id: RoomId) -> Option<&SettingsRow> {
-    details(forest, id).settings.get().checked_sub(1).map(|slot| SettingsRow::at(forest, slot))
+pub(crate) fn settings(forest: &Forest, id: RoomId) -> Option<SettingsRow> {
+    details(forest, id).settings.get().checked_sub(1).map(|slot| SettingsRow::copy_of(forest, slot))
 }
 
 /// The user whose quota a room counts against, or the empty name.
 pub(crate) fn creator(forest: &Forest, id: RoomId) -> Name {
-    if forest.slots(Origin::TABLE) > 0 { Origin::at(forest, id).creator } else { Name::new_zeroed() }
+    if forest.slots(Origin::TABLE) > 0 { Origin::copy_of(forest, id).creator } else { Name::new_zeroed() }
 }

@@ -130,7 +130,16 @@ fn number_in(forest: &Forest, table: usize, slot: u32) -> u32 {
 
 /// A room's number in history.
 pub(crate) fn number(forest: &Forest, id: RoomId) -> u32 {
-    if id.0 < forest.shape().tables[ROOMS].slots { id.0 } else { number_in(forest, ROOMS, id.0) }
+    if id.0 < forest.shape().tables[ROOMS].slots {
+        return id.0;
+    }
+    unchanged_lanes(forest).map_or_else(|| number_in(forest, ROOMS, id.0), |lanes| id.0 + lanes)
+}
+
+/// The number of lanes, unless they have grown. All added rooms then follow them, so no step has to be searched.
+fn unchanged_lanes(forest: &Forest) -> Option<u32> {
+    let slots = forest.slots(ThreadRow::TABLE);
+    (slots == forest.shape().tables[ThreadRow::TABLE].slots).then(|| slots.saturating_sub(1))
 }
 
 /// The number in history of a thread slot's lane.
@@ -143,6 +152,11 @@ pub(crate) fn room_of(forest: &Forest, number: u32) -> Option<RoomId> {
     if number < forest.shape().tables[ROOMS].slots {
         return Some(RoomId(number));
     }
+    if let Some(lanes) = unchanged_lanes(forest) {
+        let added = forest.shape().tables[ROOMS].slots..forest.slots(ROOMS);
+        return number.checked_sub(lanes).filter(|slot| added.contains(slot)).map(RoomId);
+    }
+
     let mut rooms = extents(forest).filter(|extent| extent.0 == ROOMS);
     rooms.find_map(|(_, slots, first)| slots.into_iter().nth(number.checked_sub(first)? as usize)).map(RoomId)
 }

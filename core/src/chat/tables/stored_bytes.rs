@@ -11,7 +11,6 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::user_sums::{UserSums, user_tag};
 use super::{Row as _, require, room};
 use crate::chat::ids::RoomId;
-use crate::prefetch::prefetch;
 use crate::store::forest::Forest;
 use crate::types::TenantId;
 use crate::wire::codec::Malformed;
@@ -48,7 +47,7 @@ impl StoredBytes {
         }
 
         sums.users = Some(UserSums::default());
-        for (id, row) in BytesRow::all(forest) {
+        for (id, row) in BytesRow::copies(forest) {
             let bytes = row.bytes.get();
             let named = row.authors.iter().fold(0, |sum, it| it.bytes.get().saturating_add(sum));
             require(id.0 < rooms && named <= bytes && bytes <= u64::MAX / 2 - sums.total)?;
@@ -75,7 +74,7 @@ impl StoredBytes {
     /// Prefetches the room's row and the user's sums for [`Self::charge`].
     pub(crate) fn prefetch(&self, forest: &Forest, id: RoomId, tenant: TenantId, user: &str) {
         if let Some(users) = &self.users {
-            prefetch(BytesRow::at(forest, id));
+            forest.prefetch_slot(BytesRow::TABLE, id.0, size_of::<BytesRow>());
             users.prefetch(user_tag(tenant, user));
         }
     }

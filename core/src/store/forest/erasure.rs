@@ -157,7 +157,7 @@ impl Forest {
         self.wipe_again = true;
         // A message in the frozen memtable loses its content as this checkpoint's run is
         // written, and is counted there, unless retention removed it.
-        if key.seq < self.cuts.first[key.room as usize] || !is_in_memory {
+        if key.seq < self.cuts.first_of(key.room) || !is_in_memory {
             erased.push(key);
         }
         erasing.at += 1;

@@ -127,7 +127,7 @@ impl Forest {
     /// Raises the number of rooms and the sizes of the caller's tables, and adds tables after the last. It may
     /// take one in `share` of the spare blocks. Returns false if that is too little or a size is invalid.
     ///
-    /// It copies all pages in use. Even a refused call changes the next manifest, which then allows more.
+    /// It copies nothing. Even a refused call changes the next manifest, which then allows more.
     pub fn grow(&mut self, rooms: u32, tables: &[TableShape], share: u64) -> bool {
         self.growth.is_recorded = true;
         let steps = self.steps_to(rooms, tables);
@@ -185,12 +185,9 @@ impl Forest {
 
     fn extend(&mut self, steps: &[Step]) {
         self.pages.grow(steps);
-        self.log.grow(&self.pages);
         let rooms = self.rooms();
         self.active.grow(rooms);
         self.frozen.grow(rooms);
-        self.cuts.first.resize(rooms as usize, 1);
-        self.cuts.moved.reserve(rooms as usize - self.cuts.moved.len());
     }
 
     /// Sets the spare blocks of a forest without a checkpoint, whose blocks are all free.

@@ -30,7 +30,6 @@ mod undo;
 mod work;
 
 use alloc::collections::BinaryHeap;
-use alloc::vec;
 use alloc::vec::Vec;
 
 use self::growth::Growth;
@@ -48,7 +47,7 @@ use super::history::memtable::Memtable;
 use super::history::reader::View;
 use super::history::record::Record;
 use super::history::tree::Tree;
-use super::pages::{PageLog, Pages, TableShape};
+use super::pages::{Packing, PageLog, Pages, TableShape};
 use super::rows::Rows;
 use crate::prefetch::prefetch;
 
@@ -188,10 +187,23 @@ pub struct Forest {
 /// Retention's cuts.
 #[derive(Debug)]
 struct Cuts {
-    /// Each room's first retained sequence, as of the last freeze.
+    /// Each room's first retained sequence, as of the last freeze. It ends with the last room that was cut.
     first: Vec<u64>,
     /// Rooms cut since the last freeze.
     moved: Vec<u32>,
+}
+
+impl Cuts {
+    fn first_of(&self, room: u32) -> u64 {
+        self.first.get(room as usize).copied().unwrap_or(1)
+    }
+
+    fn set_first(&mut self, room: u32, first: u64) {
+        if first != self.first_of(room) {
+            self.first.resize(self.first.len().max(room as usize + 1), 1);
+            self.first[room as usize] = first;
+        }
+    }
 }
 
 impl Forest {
@@ -208,11 +220,15 @@ impl Forest {
     /// them.
     #[must_use]
     pub fn new(shape: ForestShape) -> Self {
+        Self::with_packing(shape, Packing::NONE)
+    }
+
+    pub(crate) fn with_packing(shape: ForestShape, packing: Packing) -> Self {
         assert!(shape.is_sane(), "the caller validates the shape: {shape:?}");
-        let pages = Pages::new(shape.page_bytes as usize, &shape.all_tables());
+        let pages = Pages::with_packing(shape.page_bytes as usize, &shape.all_tables(), packing);
         let free = FreeSet::new(shape.grid.blocks_max);
         let (records, bytes) = (shape.interval_records as usize, shape.interval_bytes as usize);
-        let memtable = || Memtable::new(shape.rooms, records, bytes);
+        let memtable = || Memtable::with_dense_rooms(shape.rooms, packing.dense_rooms, records, bytes);
         let mut forest = Self {
             writer: Writer::new(shape.grid, free, shape.under_way as usize),
             tree: Tree::default(),
@@ -224,7 +240,7 @@ impl Forest {
             pages,
             growth: Growth::default(),
             cuts: Cuts {
-                first: vec![1; shape.rooms as usize],
+                first: Vec::with_capacity(shape.rooms as usize),
                 moved: Vec::with_capacity(shape.rooms as usize),
             },
             erasures: Erasures::default(),
@@ -291,6 +307,27 @@ impl Forest {
         self.pages.slot(table + 1, slot)
     }
 
+    /// Fills `out` with the start of a slot. A table that may be packed is read with this, and not with [`Self::slot`].
+    #[inline]
+    pub(crate) fn read_slot(&self, table: usize, slot: u32, out: &mut [u8]) {
+        self.pages.read(table + 1, slot, out);
+    }
+
+    /// The bytes before the first zero of a packed slot, but at most 255. `None` if the slot is not packed.
+    pub(crate) fn packed_start(&self, table: usize, slot: u32) -> Option<&[u8]> {
+        self.pages.packed_start(table + 1, slot)
+    }
+
+    /// Prefetches the first `len` bytes of a slot, which may be packed.
+    pub(crate) fn prefetch_slot(&self, table: usize, slot: u32, len: usize) {
+        self.pages.prefetch(table + 1, slot, len);
+    }
+
+    /// The memory of a table's packed rows, in bytes.
+    pub(crate) fn packed_memory(&self, table: usize) -> usize {
+        self.pages.packed_memory(table + 1)
+    }
+
     /// All bytes of one of the caller's tables. Its slots must be exactly one page each.
     #[must_use]
     pub fn table(&self, table: usize) -> &[u8] {
@@ -321,7 +358,7 @@ impl Forest {
         let before = self.first(room);
         if first > before {
             self.logged_slot(CUTS, room).copy_from_slice(&first.to_le_bytes());
-            if before == self.cuts.first[room as usize] {
+            if before == self.cuts.first_of(room) {
                 self.cuts.moved.push(room);
                 self.note_removal();
             }
@@ -428,8 +465,8 @@ impl Forest {
     fn apply_cuts(&mut self) {
         let moved = core::mem::take(&mut self.cuts.moved);
         for room in moved.iter().copied() {
-            let (before, first) = (self.cuts.first[room as usize], self.first(room));
-            self.cuts.first[room as usize] = first;
+            let (before, first) = (self.cuts.first_of(room), self.first(room));
+            self.cuts.set_first(room, first);
             // The message before the cut stays as the anchor and replaces the previous anchor.
             let dead = first.max(2) - before.max(2);
             // Saturate: cuts are bounded only by the totals in a manifest, which may hold any

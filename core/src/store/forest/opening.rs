@@ -13,6 +13,7 @@ use super::manifest::{Manifest, Root, require};
 use super::{Checkpoint, Forest, ForestShape};
 use crate::store::grid::block::{self, BlockRef, Kind};
 use crate::store::grid::free_set::FreeSet;
+use crate::store::pages::Packing;
 use crate::wire::codec::Malformed;
 
 /// A checkpoint being loaded. Supply the [wanted](Self::wanted) blocks until none is left.
@@ -48,8 +49,12 @@ impl Opening {
     /// If the shape is not sane.
     #[must_use]
     pub fn new(shape: ForestShape, checkpoint: Checkpoint) -> Self {
+        Self::with_packing(shape, checkpoint, Packing::NONE)
+    }
+
+    pub(crate) fn with_packing(shape: ForestShape, checkpoint: Checkpoint, packing: Packing) -> Self {
         Self {
-            forest: Forest::new(shape),
+            forest: Forest::with_packing(shape, packing),
             checkpoint,
             stage: Stage::Root,
             blocks: [checkpoint.root].into(),
@@ -200,7 +205,7 @@ impl Opening {
         }
         require(named.used() == forest.writer.free.used())?;
         for room in 0..forest.rooms() {
-            forest.cuts.first[room as usize] = forest.first(room);
+            forest.cuts.set_first(room, forest.first(room));
         }
         forest.newest = Some(self.checkpoint);
         Ok(())

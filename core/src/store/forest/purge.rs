@@ -170,7 +170,7 @@ impl Forest {
         let listed = rooms.len();
         for room in self.cuts.moved.iter().copied() {
             if rooms[..listed].binary_search_by_key(&room, |key| key.room).is_err() {
-                rooms.push(Key { room, seq: self.cuts.first[room as usize] });
+                rooms.push(Key { room, seq: self.cuts.first_of(room) });
             }
         }
         *is_any |= rooms.len() > most || (!self.rows.is_recorded() && self.tree.cut > 0);
@@ -183,9 +183,11 @@ impl Forest {
     /// The next expired record that the running purge has to look at.
     pub(super) fn next_expired(&self) -> Option<Key> {
         let Purge { running: Expired { rooms, is_any }, cursor, .. } = &self.purge;
-        let is_expired = |key: &Key| key.seq < self.cuts.first[key.room as usize];
+        let is_expired = |key: &Key| key.seq < self.cuts.first_of(key.room);
         if *is_any {
-            (cursor.room..self.rooms()).map(|room| Key { room, seq: 1 }.max(*cursor)).find(is_expired)
+            (cursor.room..self.cuts.first.len() as u32)
+                .map(|room| Key { room, seq: 1 }.max(*cursor))
+                .find(is_expired)
         } else {
             let left = &rooms[rooms.partition_point(|key| key.room < cursor.room)..];
             left.iter().map(|key| *key.max(cursor)).find(is_expired)

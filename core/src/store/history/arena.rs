@@ -70,8 +70,9 @@ impl Arena {
         arena
     }
 
-    /// Allows room numbers below `rooms`.
+    /// Allows room numbers below `rooms`. If the groups become larger, the partitions are out of balance for a while.
     pub(super) fn grow(&mut self, rooms: u32) {
+        self.shift = rooms.div_ceil(GROUPS).next_power_of_two().ilog2();
         self.groups.resize(rooms.div_ceil(1 << self.shift) as usize, Group::default());
     }
 

@@ -5,9 +5,6 @@
 //! sorted, and rooms are numbers that can be iterated in order. The end of an interval therefore
 //! causes no burst of work.
 
-use alloc::vec;
-use alloc::vec::Vec;
-
 use hashbrown::HashTable;
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -15,7 +12,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::Key;
 use super::arena::Arena;
 use super::record::{RECORD_HEAD, Record};
-use crate::prefetch::prefetch;
+use super::room_lists::{EMPTY, ListEnds, NONE, RoomLists};
 use crate::wire::codec::Reader;
 
 /// One in this many of a room's messages is in the hash index. The first is found through the room
@@ -29,23 +26,13 @@ const AHEAD: usize = 12;
 /// Typical record size, in bytes. The hardware prefetcher handles the rest of a longer one.
 const RECORD: usize = 256;
 
-/// Entries of `rooms` per cache line. With more active rooms than cache lines, clearing the whole
-/// array is faster than clearing each.
-const ROOMS_PER_CACHE_LINE: usize = 8;
-
-/// The null place.
-const NONE: u32 = u32::MAX;
-
 /// The messages of one interval. A message's *place* is its offset in the arena, where a `Link`
 /// precedes its record.
 pub struct Memtable {
     arena: Arena,
     len: usize,
     bytes: usize,
-    /// First and last place of each room.
-    rooms: Vec<(u32, u32)>,
-    /// The rooms that have messages.
-    active_rooms: Vec<u32>,
+    rooms: RoomLists,
     /// The places of one in [`STRIDE`] messages, by key. Never iterated.
     index: HashTable<u32>,
 }
@@ -81,12 +68,16 @@ impl Memtable {
     /// Creates an empty table that holds `messages` records totaling `bytes` before it must grow.
     #[must_use]
     pub fn new(rooms: u32, messages: usize, bytes: usize) -> Self {
+        Self::with_dense_rooms(rooms, rooms, messages, bytes)
+    }
+
+    /// Like [`Self::new`], but only the first `dense_rooms` take memory while they have no messages.
+    pub(crate) fn with_dense_rooms(rooms: u32, dense_rooms: u32, messages: usize, bytes: usize) -> Self {
         Self {
             arena: Arena::new(rooms, bytes + messages * LINK),
             len: 0,
             bytes: 0,
-            rooms: vec![(NONE, NONE); rooms as usize],
-            active_rooms: Vec::with_capacity(rooms as usize),
+            rooms: RoomLists::new(rooms.min(dense_rooms)),
             index: HashTable::with_capacity(messages / STRIDE as usize),
         }
     }
@@ -94,8 +85,6 @@ impl Memtable {
     /// Allows room numbers below `rooms`.
     pub(crate) fn grow(&mut self, rooms: u32) {
         self.arena.grow(rooms);
-        self.rooms.resize(rooms as usize, (NONE, NONE));
-        self.active_rooms.reserve(rooms as usize - self.active_rooms.len());
     }
 
     #[must_use]
@@ -116,13 +105,8 @@ impl Memtable {
 
     /// Empties the table. This delays commits at each freeze, so it must be fast.
     pub fn clear(&mut self) {
-        if self.active_rooms.len() > self.rooms.len() / ROOMS_PER_CACHE_LINE {
-            self.rooms.fill((NONE, NONE));
-        } else {
-            self.active_rooms.iter().for_each(|room| self.rooms[*room as usize] = (NONE, NONE));
-        }
         (self.len, self.bytes) = (0, 0);
-        self.active_rooms.clear();
+        self.rooms.clear();
         self.arena.clear();
         self.index.clear();
     }
@@ -130,14 +114,13 @@ impl Memtable {
     /// Appends the next message of its room.
     ///
     /// # Panics
-    /// If the room number is out of range, or the sequence does not follow the room's last one in
-    /// this table.
+    /// If the sequence does not follow the room's last one in this table. The room number must be in range.
     pub fn append(&mut self, record: &Record<'_>) {
-        let (key, (first, last)) = (record.key(), self.rooms[record.room as usize]);
+        let key = record.key();
+        let ListEnds { first, last } = self.rooms.get(key.room);
         let start = self.arena.take(key.room, LINK + record.size());
         let place = u32::try_from(start).expect("an interval adds far less than 4 GiB");
         let before = if last == NONE {
-            self.active_rooms.push(key.room);
             0
         } else {
             assert_eq!(record_at(&self.arena, last).seq + 1, key.seq, "messages of a room come in order");
@@ -148,7 +131,7 @@ impl Memtable {
         let (link, behind) = self.link_mut(place);
         *link = Link { next: NONE.into(), before: before.into() };
         record.encode_over(behind);
-        self.rooms[key.room as usize] = (if first == NONE { place } else { first }, place);
+        self.rooms.set(key.room, ListEnds { first: if first == NONE { place } else { first }, last: place });
         (self.len, self.bytes) = (self.len + 1, self.bytes + record.size());
         if before > 0 && before.is_multiple_of(STRIDE) {
             let arena = &self.arena;
@@ -159,7 +142,7 @@ impl Memtable {
     /// Takes back the latest append, which was to this room. Its space in the arena stays unused.
     #[cold]
     pub(crate) fn remove_last(&mut self, room: u32) {
-        let (first, last) = self.ends(room).expect("the room has a message");
+        let ListEnds { first, last } = self.ends(room).expect("the room has a message");
         let record = record_at(&self.arena, last);
         self.len -= 1;
         self.bytes -= record.size();
@@ -168,9 +151,7 @@ impl Memtable {
         }
 
         if first == last {
-            let newest = self.active_rooms.pop();
-            assert_eq!(newest, Some(room), "appends are taken back in reverse order");
-            self.rooms[room as usize] = (NONE, NONE);
+            self.rooms.set(room, EMPTY);
             return;
         }
 
@@ -179,29 +160,29 @@ impl Memtable {
             previous = self.after(previous);
         }
         self.link_mut(previous).0.next = NONE.into();
-        self.rooms[room as usize] = (first, previous);
+        self.rooms.set(room, ListEnds { first, last: previous });
     }
 
     /// Prefetches the room's list ends and the likely place of its next message.
     pub fn prefetch_room(&self, room: u32) {
-        prefetch(&self.rooms[room as usize]);
+        self.rooms.prefetch(room);
         self.arena.prefetch_next(room, RECORD);
     }
 
-    /// Prefetches the room's list ends, if the table has grown to this room.
+    /// Prefetches the room's list ends.
     pub(crate) fn prefetch_ends(&self, room: u32) {
-        self.rooms.get(room as usize).into_iter().for_each(prefetch);
+        self.rooms.prefetch(room);
     }
 
     /// Prefetches the room's newest message, to which the next one will be linked.
     pub fn prefetch_newest(&self, room: u32) {
-        self.arena.prefetch(self.rooms[room as usize].1 as usize, LINK + RECORD_HEAD);
+        self.arena.prefetch(self.rooms.get(room).last as usize, LINK + RECORD_HEAD);
     }
 
     /// Looks up a message by key.
     #[must_use]
     pub fn get(&self, key: Key) -> Option<Record<'_>> {
-        let (first, last) = self.ends(key.room)?;
+        let ListEnds { first, last } = self.ends(key.room)?;
         // Inboxes ask for the newest message, which needs no walk along the links.
         let newest = record_at(&self.arena, last);
         if key.seq >= newest.seq {
@@ -221,14 +202,14 @@ impl Memtable {
     /// The room's first sequence in this table.
     #[must_use]
     pub fn first(&self, room: u32) -> Option<u64> {
-        self.ends(room).map(|(first, _)| record_at(&self.arena, first).seq)
+        self.ends(room).map(|ends| record_at(&self.arena, ends.first).seq)
     }
 
     /// The room's first sequence in this table whose time is at least `time`. Sequences have no
     /// gaps and times increase with them, so this is a binary search.
     #[must_use]
     pub fn first_since(&self, room: u32, time: u64) -> Option<u64> {
-        let (first, last) = self.ends(room)?;
+        let ListEnds { first, last } = self.ends(room)?;
         let is_since = |seq: u64| self.get(Key { room, seq }).is_some_and(|record| record.time >= time);
         let (mut low, mut high) = (record_at(&self.arena, first).seq, record_at(&self.arena, last).seq);
         while low < high {
@@ -251,8 +232,8 @@ impl Memtable {
             let from = cursor.prefetched.room as usize;
             let Some(place) = self.step(&mut cursor.prefetched) else { break };
             self.arena.prefetch(place as usize, RECORD);
-            let rooms = self.rooms.get(from + AHEAD..cursor.prefetched.room as usize + AHEAD);
-            let ends = rooms.into_iter().flatten().flat_map(|(first, last)| [*first, *last]);
+            let rooms = self.rooms.dense().get(from + AHEAD..cursor.prefetched.room as usize + AHEAD);
+            let ends = rooms.into_iter().flatten().flat_map(|ends| [ends.first, ends.last]);
             ends.for_each(|place| self.arena.prefetch(place as usize, LINK));
         }
         cursor.lead = AHEAD;
@@ -260,19 +241,18 @@ impl Memtable {
 
     fn step(&self, position: &mut Position) -> Option<u32> {
         loop {
-            let (first, _) = *self.rooms.get(position.room as usize)?;
-            let place = position.place.unwrap_or(first);
+            let place = position.place.unwrap_or_else(|| self.rooms.get(position.room).first);
             if place != NONE {
                 position.place = Some(self.after(place));
                 return Some(place);
             }
-            *position = Position { room: position.room + 1, place: None };
+            *position = Position { room: self.rooms.after(position.room)?, place: None };
         }
     }
 
     /// First and last place of a room, if it has any.
-    fn ends(&self, room: u32) -> Option<(u32, u32)> {
-        self.rooms.get(room as usize).copied().filter(|(first, _)| *first != NONE)
+    fn ends(&self, room: u32) -> Option<ListEnds> {
+        Some(self.rooms.get(room)).filter(|ends| ends.first != NONE)
     }
 
     /// The place of the next message of the same room.
@@ -321,8 +301,9 @@ mod tests {
         fn a_table_is_a_sorted_map(
             rooms in prop::collection::vec(0u32..6, 0..200),
             silent in prop_oneof![0u32..60, 0u32..1_600],
+            dense in prop_oneof![0u32..6, Just(u32::MAX)],
         ) {
-            let mut table = Memtable::new(6 + silent, 4, 10);
+            let mut table = Memtable::with_dense_rooms(6 + silent, dense, 4, 10);
             for round in 0..2 {
                 let (mut model, mut heads) = (BTreeMap::new(), [round * 7_u64; 6]);
                 for (time, room) in rooms.iter().enumerate() {
@@ -352,7 +333,7 @@ mod tests {
                 let indexed = heads.iter().map(|head| (head - round * 7).saturating_sub(1) / u64::from(STRIDE));
                 prop_assert_eq!(table.index.len() as u64, indexed.sum::<u64>());
                 table.clear();
-                prop_assert!(table.is_empty() && table.rooms.iter().all(|room| *room == (NONE, NONE)));
+                prop_assert!(table.is_empty() && (0..6).all(|room| table.rooms.get(room) == EMPTY));
             }
         }
     }

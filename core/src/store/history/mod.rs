@@ -21,6 +21,7 @@ pub mod memtable;
 pub mod reader;
 pub mod record;
 pub mod rest;
+mod room_lists;
 pub mod run;
 pub mod tree;
 

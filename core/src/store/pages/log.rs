@@ -6,7 +6,6 @@
 //! When the blocks have space for more than twice the live pages, plus some slack, the block with
 //! the fewest live pages is emptied. Those pages are rewritten together with the dirty ones.
 
-use alloc::vec;
 use alloc::vec::Vec;
 
 use super::Pages;
@@ -18,6 +17,27 @@ use crate::wire::codec::{Malformed, Reader};
 /// The block number of a page that was never written and is still all zeros.
 const NEVER: u64 = 0;
 
+/// The pages that share an allocation in [`BlockNumbers`].
+const CHUNK_PAGES: usize = 256;
+
+/// The number of the block that holds each page's newest copy. Most pages of a large shard are never written.
+#[derive(Debug, Default)]
+struct BlockNumbers(Vec<Vec<u64>>);
+
+impl BlockNumbers {
+    fn get(&self, page: u32) -> u64 {
+        let chunk = self.0.get(page as usize / CHUNK_PAGES);
+        chunk.and_then(|chunk| chunk.get(page as usize % CHUNK_PAGES)).copied().unwrap_or(NEVER)
+    }
+
+    fn set(&mut self, page: u32, number: u64) {
+        let at = page as usize / CHUNK_PAGES;
+        self.0.resize_with(self.0.len().max(at + 1), Vec::new);
+        self.0[at].resize(CHUNK_PAGES, NEVER);
+        self.0[at][page as usize % CHUNK_PAGES] = number;
+    }
+}
+
 /// The blocks that hold table pages, oldest first.
 #[derive(Debug)]
 pub struct PageLog {
@@ -26,8 +46,7 @@ pub struct PageLog {
     /// Sorted by block number, a counter that is local to this process.
     blocks: Vec<PageBlock>,
     next_number: u64,
-    /// Number of the block that holds a page's newest copy.
-    block_of_page: Vec<u64>,
+    block_of_page: BlockNumbers,
     /// The number of pages that have a live copy in a block.
     copies: usize,
     /// The pages to write for the current checkpoint. `done` counts those already in blocks.
@@ -68,18 +87,12 @@ impl PageLog {
             capacity,
             blocks: Vec::new(),
             next_number: NEVER + 1,
-            block_of_page: vec![NEVER; pages.len()],
+            block_of_page: BlockNumbers::default(),
             copies: 0,
             list: Vec::with_capacity(pages.len()),
             done: 0,
             drops_old_copies: false,
         }
-    }
-
-    /// Makes space for the pages that growth has added.
-    pub(crate) fn grow(&mut self, pages: &Pages) {
-        self.block_of_page.resize(pages.len(), NEVER);
-        self.list.reserve(pages.len() - self.list.len());
     }
 
     /// Ends an interval: selects the pages to write for its checkpoint and captures them.
@@ -98,11 +111,7 @@ impl PageLog {
             }
         }
         // The dirty pages add blocks, so older blocks may have to be emptied.
-        while self.must_empty() {
-            let live = self.blocks.iter().enumerate().filter(|(_, block)| block.live > 0);
-            let Some((at, _)) = live.min_by_key(|(_, block)| block.live) else { break };
-            self.empty(at);
-        }
+        self.empty_excess_blocks();
         self.list.iter().for_each(|page| pages.capture(*page));
     }
 
@@ -116,7 +125,7 @@ impl PageLog {
         let number = self.blocks[at].number;
         let emptied = core::mem::take(&mut self.blocks[at].pages);
         for page in &emptied {
-            if self.block_of_page[*page as usize] == number {
+            if self.block_of_page.get(*page) == number {
                 self.forget(*page);
                 self.list.push(*page);
             }
@@ -124,17 +133,30 @@ impl PageLog {
         self.blocks[at].pages = emptied;
     }
 
-    fn must_empty(&self) -> bool {
-        let kept = self.blocks.iter().filter(|block| block.live > 0).count();
-        let blocks = kept + self.list.len().div_ceil(self.capacity);
-        let copies = self.copies + self.list.len();
-        blocks > 2 * copies.div_ceil(self.capacity) + SLACK
+    /// Empties the blocks beyond the limit: those with the fewest live pages, and among equals the oldest.
+    fn empty_excess_blocks(&mut self) {
+        let limit = 2 * (self.copies + self.list.len()).div_ceil(self.capacity) + SLACK;
+        let mut kept = self.blocks.iter().filter(|block| block.live > 0).count();
+
+        // Emptying a block changes no other, so one pass for each count finds them in order.
+        for live in 1..=self.capacity {
+            for at in 0..self.blocks.len() {
+                if kept + self.list.len().div_ceil(self.capacity) <= limit {
+                    return;
+                }
+                if self.blocks[at].live == live {
+                    self.empty(at);
+                    kept -= 1;
+                }
+            }
+        }
     }
 
     /// Marks the page's stored copy as dead, because a newer one replaces it.
     fn forget(&mut self, page: u32) {
-        let number = core::mem::replace(&mut self.block_of_page[page as usize], NEVER);
+        let number = self.block_of_page.get(page);
         if number != NEVER {
+            self.block_of_page.set(page, NEVER);
             let at = self.blocks.partition_point(|block| block.number < number);
             self.blocks[at].live -= 1;
             self.copies -= 1;
@@ -164,7 +186,7 @@ impl PageLog {
         })?;
         let number = self.next_number;
         self.next_number += 1;
-        part.iter().for_each(|page| self.block_of_page[*page as usize] = number);
+        part.iter().for_each(|page| self.block_of_page.set(*page, number));
         self.copies += part.len();
         self.blocks.push(PageBlock { number, reference, pages: part.to_vec(), live: part.len() });
         self.done = end;
@@ -225,11 +247,11 @@ impl PageLog {
         self.next_number += 1;
         for page in &held {
             // A page listed twice in one block would be marked dead twice.
-            if self.block_of_page[*page as usize] == number {
+            if self.block_of_page.get(*page) == number {
                 return Err(Malformed);
             }
             self.forget(*page);
-            self.block_of_page[*page as usize] = number;
+            self.block_of_page.set(*page, number);
             self.copies += 1;
             pages.load(*page, fields.take(pages.page_bytes())?);
         }
@@ -240,7 +262,7 @@ impl PageLog {
 
 #[cfg(test)]
 mod tests {
-    use super::super::TableShape;
+    use super::super::{Packing, TableShape};
     use super::*;
     use crate::store::grid::block;
     use crate::store::grid::free_set::FreeSet;
@@ -269,8 +291,9 @@ mod tests {
         #[test]
         fn a_checkpoint_has_the_pages_as_they_were_at_its_op(
             steps in prop::collection::vec((0usize..2, any::<u32>(), any::<u8>(), 0u8..12), 1..600),
+            plain_pages in 0u32..30,
         ) {
-            let mut pages = Pages::new(PAGE, &TABLES);
+            let mut pages = Pages::with_packing(PAGE, &TABLES, Packing { tables: 1, plain_pages, ..Packing::NONE });
             let mut log = PageLog::new(&SHAPE, &pages);
             let (mut writer, mut disk) = (Writer::new(SHAPE, FreeSet::new(200), 3), Disk::new());
             let mut frozen = pages.bytes().to_vec();
@@ -300,7 +323,7 @@ mod tests {
                     named.sort_unstable();
                     prop_assert!(writer.free.referenced().eq(named));
                     // At most twice what the pages need, plus slack.
-                    let copies = log.block_of_page.iter().filter(|block_of_page| **block_of_page != 0).count();
+                    let copies = log.block_of_page.0.iter().flatten().filter(|number| **number != NEVER).count();
                     prop_assert!(log.blocks() <= 2 * copies.div_ceil(log.capacity) + SLACK + 1);
                 }
             }

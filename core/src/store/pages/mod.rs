@@ -9,12 +9,17 @@
 //! which keeps the total within about twice the size of the pages ([`PageLog`]).
 
 pub mod log;
+mod packed;
+mod table;
 
-use alloc::vec;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use once_cell::race::OnceBox;
+
 pub use self::log::PageLog;
-use super::sector::is_zero;
+use self::table::Table;
+use crate::prefetch::prefetch;
 
 /// The dimensions of a table. No slot crosses a page boundary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,42 +42,77 @@ pub(crate) struct Step {
     pub(crate) shape: TableShape,
 }
 
-/// The page has changed since the last freeze.
-const DIRTY: u8 = 1;
-/// The page belongs to the current checkpoint and has not been written yet.
-const CAPTURED: u8 = 2;
-/// The page has been loaded or changed. All other pages are zero.
-const USED: u8 = 4;
+/// Which parts of a forest's memory are made small instead of fast. It has no effect on the state.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Packing {
+    /// A bit for each of the caller's tables whose rows are packed. The forest's own table comes before them.
+    pub(crate) tables: u64,
+    /// The pages at the start of each such table that are not packed.
+    pub(crate) plain_pages: u32,
+    /// The most rooms for which an index is allocated in advance.
+    pub(crate) dense_rooms: u32,
+}
 
-/// No saved copy.
-const NONE: u32 = u32::MAX;
+impl Packing {
+    pub(super) const NONE: Self = Self { tables: 0, plain_pages: 0, dense_rooms: u32::MAX };
+
+    fn plain_pages_of(self, table: usize) -> Option<u32> {
+        let bits = self.tables.checked_shr(table.checked_sub(1)? as u32)?;
+        (bits & 1 == 1).then_some(self.plain_pages)
+    }
+}
+
+/// The most pages that a step allocates for a new table.
+const NEW_TABLE_PAGES: u32 = 1024;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct PageState {
+    /// The page has changed since the last freeze.
+    is_dirty: bool,
+    /// The page belongs to the current checkpoint and has not been written yet.
+    is_captured: bool,
+    /// The page has been loaded or changed. All other pages are zero.
+    is_used: bool,
+    /// The page has a copy, which is at `saved_at` in [`Pages::saved`].
+    is_saved: bool,
+    saved_at: u32,
+}
+
+/// A page by its table, and its index in that table.
+#[derive(Clone, Copy, Debug)]
+struct TablePage {
+    table: usize,
+    page: u32,
+}
+
+/// The start of the pages that a table got at once. They have consecutive *numbers*, by which checkpoints name them.
+#[derive(Clone, Copy, Debug)]
+struct PageExtent {
+    first: TablePage,
+    number: u32,
+}
 
 /// All tables, with dirty tracking and copy-on-write for checkpoints.
 #[derive(Debug)]
 pub struct Pages {
     page_bytes: usize,
+    packing: Packing,
     tables: Vec<Table>,
-    /// All pages, table by table. A page's index here is its *position*, which also indexes `flags` and
-    /// `saved_at`. Checkpoints use its *number*, which stays the same when tables grow.
-    bytes: Vec<u8>,
-    numbers: Vec<u32>,
-    positions: Vec<u32>,
-    flags: Vec<u8>,
-    /// Dirty pages, in the order they were first changed.
+    /// For each table, the states of its pages up to the last one in use.
+    states: Vec<Vec<PageState>>,
+    /// In ascending order of numbers.
+    extents: Vec<PageExtent>,
+    len: u32,
+    /// The numbers of the dirty pages, in the order they were first changed.
     dirty: Vec<u32>,
     /// Copies of captured pages that changed before they were written.
     saved: Vec<Vec<u8>>,
-    /// Each page's index in `saved`, or `NONE`.
-    saved_at: Vec<u32>,
     /// Unused indexes in `saved`.
     spare: Vec<u32>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Table {
-    shape: TableShape,
-    first_page: u32,
-    slots_per_page: u32,
+    /// Buffers for the copies of the pages that were allocated in advance, so that changing those allocates nothing.
+    buffers: Vec<Vec<u8>>,
+    /// The result of [`Self::bytes`], until the next change.
+    flat: OnceBox<Vec<u8>>,
 }
 
 impl Pages {
@@ -82,30 +122,31 @@ impl Pages {
     /// If a slot is larger than `page_bytes`. Callers validate shapes when they read them.
     #[must_use]
     pub fn new(page_bytes: usize, shapes: &[TableShape]) -> Self {
-        let mut pages = 0;
-        let tables = shapes
-            .iter()
-            .map(|shape| {
-                let slots_per_page = page_bytes as u32 / shape.slot_bytes;
-                assert!(slots_per_page > 0, "a page holds a slot");
-                let table = Table { shape: *shape, first_page: pages, slots_per_page };
-                pages += shape.slots.div_ceil(slots_per_page);
-                table
-            })
-            .collect();
-        let count = pages as usize;
-        Self {
+        Self::with_packing(page_bytes, shapes, Packing::NONE)
+    }
+
+    pub(super) fn with_packing(page_bytes: usize, shapes: &[TableShape], packing: Packing) -> Self {
+        let mut pages = Self {
             page_bytes,
-            tables,
-            bytes: vec![0; count * page_bytes],
-            numbers: (0..pages).collect(),
-            positions: (0..pages).collect(),
-            flags: vec![0; count],
-            dirty: Vec::with_capacity(count),
+            packing,
+            tables: Vec::new(),
+            states: Vec::new(),
+            extents: Vec::new(),
+            len: 0,
+            dirty: Vec::new(),
             saved: Vec::new(),
-            saved_at: vec![NONE; count],
             spare: Vec::new(),
-        }
+            buffers: Vec::new(),
+            flat: OnceBox::new(),
+        };
+
+        shapes.iter().for_each(|shape| pages.add_table(*shape, u32::MAX));
+        pages.dirty.reserve(pages.len as usize);
+        pages
+    }
+
+    pub(crate) fn packing(&self) -> Packing {
+        self.packing
     }
 
     pub(crate) fn shape(&self, table: usize) -> Option<TableShape> {
@@ -116,55 +157,79 @@ impl Pages {
         self.tables.iter().map(|table| table.shape)
     }
 
-    /// Applies valid steps. The pages that each adds get the next numbers.
+    /// Applies valid steps. The pages that each adds get the next numbers. No page is read, moved or written.
     pub(super) fn grow(&mut self, steps: &[Step]) {
-        // The table of each page, and its index there, by number.
-        let mut owners = vec![(0, 0); self.len()];
-        for (at, table) in self.tables.iter().enumerate() {
-            for page in 0..table.shape.pages(self.page_bytes) {
-                owners[self.numbers[(table.first_page + page) as usize] as usize] = (at, page);
-            }
-        }
-        let mut shapes: Vec<TableShape> = self.shapes().collect();
+        self.drop_flat();
         for Step { table, shape } in steps.iter().copied() {
-            shapes.resize(shapes.len().max(table + 1), TableShape { slots: 0, ..shape });
-            let before = core::mem::replace(&mut shapes[table], shape).pages(self.page_bytes);
-            owners.extend((before..shape.pages(self.page_bytes)).map(|page| (table, page)));
-        }
-        let (mut grown, size) = (Self::new(self.page_bytes, &shapes), self.page_bytes);
-        for (number, (table, page)) in owners.into_iter().enumerate() {
-            let to = grown.tables[table].first_page + page;
-            (grown.positions[number], grown.numbers[to as usize]) = (to, number as u32);
-            let from = self.positions.get(number).map(|from| *from as usize);
-            if let Some(from) = from.filter(|from| self.flags[*from] != 0) {
-                let to = to as usize;
-                (grown.flags[to], grown.saved_at[to]) = (self.flags[from], self.saved_at[from]);
-                grown.bytes[to * size..][..size].copy_from_slice(&self.bytes[from * size..][..size]);
+            if let Some(grown) = self.tables.get_mut(table) {
+                let page = grown.pages();
+                grown.shape = shape;
+                self.number_from(TablePage { table, page });
+            } else {
+                self.add_table(shape, NEW_TABLE_PAGES);
             }
         }
-        grown.dirty.append(&mut self.dirty);
-        (grown.saved, grown.spare) = (core::mem::take(&mut self.saved), core::mem::take(&mut self.spare));
-        *self = grown;
     }
 
-    fn position(&self, number: u32) -> usize {
-        self.positions[number as usize] as usize
+    fn add_table(&mut self, shape: TableShape, first_pages: u32) {
+        let table = self.tables.len();
+        let added = Table::new(shape, self.page_bytes, first_pages, self.packing.plain_pages_of(table));
+        self.states.push(Vec::with_capacity(added.first_pages() as usize));
+        self.tables.push(added);
+        self.number_from(TablePage { table, page: 0 });
+    }
+
+    /// Gives the next numbers to a table's pages from this one on.
+    fn number_from(&mut self, first: TablePage) {
+        let count = self.tables[first.table].pages() - first.page;
+        if count > 0 {
+            self.extents.push(PageExtent { first, number: self.len });
+            self.len += count;
+        }
+    }
+
+    fn number_of(&self, at: TablePage) -> u32 {
+        let extent = self.extents.iter().rfind(|it| it.first.table == at.table && it.first.page <= at.page);
+        extent.map(|it| it.number + (at.page - it.first.page)).expect("every page is in an extent")
+    }
+
+    fn locate(&self, number: u32) -> TablePage {
+        let extent = self.extents[self.extents.partition_point(|it| it.number <= number) - 1];
+        TablePage { page: extent.first.page + (number - extent.number), ..extent.first }
+    }
+
+    fn state_mut(&mut self, at: TablePage) -> &mut PageState {
+        let states = &mut self.states[at.table];
+        if states.len() <= at.page as usize {
+            states.resize(at.page as usize + 1, PageState::default());
+        }
+        &mut states[at.page as usize]
     }
 
     /// Number of pages.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.flags.len()
+        self.len as usize
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.flags.is_empty()
+        self.len == 0
     }
 
     #[must_use]
     pub fn page_bytes(&self) -> usize {
         self.page_bytes
+    }
+
+    /// The bytes that all pages would take in a checkpoint.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        u64::from(self.len) * self.page_bytes as u64
+    }
+
+    /// The memory of a table's packed rows, or zero if there is no such table.
+    pub(super) fn packed_memory(&self, table: usize) -> usize {
+        self.tables.get(table).map_or(0, |table| table.packed().memory())
     }
 
     /// The number of copy-on-write copies in use. It never exceeds the number of captured pages.
@@ -173,26 +238,47 @@ impl Pages {
         self.saved.len() - self.spare.len()
     }
 
-    /// A slot's bytes.
+    /// A slot's bytes. For a row that a large shard has packed, this costs as much as [`Self::bytes`].
     ///
     /// # Panics
     /// If the table or slot does not exist.
     #[must_use]
     pub fn slot(&self, table: usize, slot: u32) -> &[u8] {
-        let (page, at, len) = self.place(table, slot);
-        let start = page as usize * self.page_bytes + at;
-        &self.bytes[start..start + len]
+        self.tables[table].plain_slot(slot).unwrap_or_else(|| self.flat_slot(table, slot))
     }
 
-    /// All bytes of a table whose slots are whole pages.
+    /// Fills `out` with the start of a slot, which may be packed.
+    #[inline]
+    pub(super) fn read(&self, table: usize, slot: u32, out: &mut [u8]) {
+        match self.tables[table].plain_slot(slot) {
+            Some(bytes) => out.copy_from_slice(&bytes[..out.len()]),
+            None => self.tables[table].packed().read(slot, out),
+        }
+    }
+
+    /// The bytes before the first zero of a packed slot, but at most 255. `None` if the slot is not packed.
+    pub(super) fn packed_start(&self, table: usize, slot: u32) -> Option<&[u8]> {
+        let table = &self.tables[table];
+        table.is_packed(table.page_of(slot)).then(|| table.packed().leading(slot))
+    }
+
+    /// Prefetches the first `len` bytes of a slot, which may be packed.
+    pub(super) fn prefetch(&self, table: usize, slot: u32, len: usize) {
+        match self.tables[table].plain_slot(slot) {
+            Some(bytes) => prefetch(&bytes[..len]),
+            None => self.tables[table].packed().prefetch(slot),
+        }
+    }
+
+    /// All bytes of a table whose slots are whole pages. For a table that has grown, this costs as much as [`Self::bytes`].
     ///
     /// # Panics
     /// If the table does not exist or its slots are not one page each.
     #[must_use]
     pub fn table(&self, table: usize) -> &[u8] {
-        let Table { shape, first_page, .. } = self.tables[table];
-        assert_eq!(shape.slot_bytes as usize, self.page_bytes, "slots that are whole pages have no gaps");
-        &self.bytes[first_page as usize * self.page_bytes..][..shape.slots as usize * self.page_bytes]
+        let slot_bytes = self.tables[table].shape.slot_bytes;
+        assert_eq!(slot_bytes as usize, self.page_bytes, "slots that are whole pages have no gaps");
+        self.tables[table].contiguous().unwrap_or_else(|| self.flat_table(table))
     }
 
     /// A slot's bytes, for writing. Marks its page dirty.
@@ -200,44 +286,52 @@ impl Pages {
     /// # Panics
     /// If the table or slot does not exist.
     pub fn slot_mut(&mut self, table: usize, slot: u32) -> &mut [u8] {
-        let (page, at, len) = self.place(table, slot);
-        self.touch(page);
-        let start = page as usize * self.page_bytes + at;
-        &mut self.bytes[start..start + len]
+        self.drop_flat();
+        let page = self.tables[table].page_of(slot);
+        if !self.states[table].get(page as usize).is_some_and(|state| state.is_dirty) {
+            self.touch(TablePage { table, page });
+        }
+        self.tables[table].slot_mut(slot)
     }
 
     /// The slots that may be nonzero, in ascending order. All others are in untouched pages.
     pub fn used_slots(&self, table: usize) -> impl Iterator<Item = u32> {
-        let Table { shape, first_page, slots_per_page } = self.tables[table];
-        let pages = 0..shape.slots.div_ceil(slots_per_page);
-        let used = pages.filter(move |page| self.flags[(first_page + page) as usize] & USED != 0);
-        used.flat_map(move |page| page * slots_per_page..((page + 1) * slots_per_page).min(shape.slots))
+        let used = (0..).zip(&self.states[table]).filter(|(_, state)| state.is_used);
+        let table = &self.tables[table];
+        used.flat_map(|(page, _)| table.slots_of(page)).take_while(|slot| *slot < table.shape.slots)
     }
 
-    fn place(&self, table: usize, slot: u32) -> (u32, usize, usize) {
-        let Table { shape, first_page, slots_per_page } = self.tables[table];
-        assert!(slot < shape.slots, "slot {slot} of a table of {}", shape.slots);
-        let at = (slot % slots_per_page) * shape.slot_bytes;
-        (first_page + slot / slots_per_page, at as usize, shape.slot_bytes as usize)
+    /// Marks a clean page dirty before a change, and copies it first if it is captured.
+    #[inline(never)]
+    fn touch(&mut self, at: TablePage) {
+        let mut state = *self.state_mut(at);
+        if state.is_captured {
+            state.saved_at = self.save(at);
+            state.is_saved = true;
+        }
+
+        *self.state_mut(at) = PageState { is_dirty: true, is_used: true, ..state };
+        self.dirty.push(self.number_of(at));
     }
 
-    /// Marks a page dirty before a change, and copies it first if it is captured.
-    fn touch(&mut self, page: u32) {
-        let at = page as usize;
-        if self.flags[at] & CAPTURED != 0 && self.saved_at[at] == NONE {
-            let copy = self.spare.pop().unwrap_or_else(|| {
-                self.saved.push(Vec::with_capacity(self.page_bytes));
-                self.saved.len() as u32 - 1
-            });
-            let saved = &mut self.saved[copy as usize];
-            saved.clear();
-            saved.extend_from_slice(&self.bytes[at * self.page_bytes..(at + 1) * self.page_bytes]);
-            self.saved_at[at] = copy;
-        }
-        if self.flags[at] & DIRTY == 0 {
-            self.flags[at] |= DIRTY | USED;
-            self.dirty.push(self.numbers[at]);
-        }
+    /// Copies a page, and returns the copy's index in `saved`.
+    fn save(&mut self, at: TablePage) -> u32 {
+        let table = &mut self.tables[at.table];
+        let copy = if table.is_packed(at.page) {
+            table.copy_packed(at.page)
+        } else {
+            let mut buffer = self.buffers.pop_if(|_| at.page < table.first_pages()).unwrap_or_default();
+            buffer.clear();
+            table.encode_page(at.page, &mut buffer);
+            buffer
+        };
+
+        let index = self.spare.pop().unwrap_or_else(|| {
+            self.saved.push(Vec::new());
+            self.saved.len() as u32 - 1
+        });
+        self.saved[index as usize] = copy;
+        index
     }
 
     /// Replaces `out` with the dirty pages in ascending order, and marks them clean.
@@ -246,46 +340,84 @@ impl Pages {
         out.append(&mut self.dirty);
         out.sort_unstable();
         for page in &*out {
-            let at = self.position(*page);
-            self.flags[at] &= !DIRTY;
+            self.state_mut(self.locate(*page)).is_dirty = false;
         }
     }
 
-    /// Preserves the page's current contents until it is [written](Self::write).
+    /// Preserves a clean page's current contents until it is [written](Self::write).
     pub(super) fn capture(&mut self, page: u32) {
-        let at = self.position(page);
-        debug_assert_eq!(self.flags[at] & CAPTURED, 0, "a page is captured once");
-        self.flags[at] |= CAPTURED;
+        let state = self.state_mut(self.locate(page));
+        debug_assert!(!state.is_captured && !state.is_dirty, "a page is captured once, at a freeze");
+        state.is_captured = true;
     }
 
     /// Appends the contents that a page had when it was captured.
     pub(super) fn write(&mut self, page: u32, out: &mut Vec<u8>) {
-        let at = self.position(page);
-        assert!(self.flags[at] & CAPTURED != 0, "a page is written once for a checkpoint");
-        self.flags[at] &= !CAPTURED;
-        match core::mem::replace(&mut self.saved_at[at], NONE) {
-            NONE => out.extend_from_slice(&self.bytes[at * self.page_bytes..(at + 1) * self.page_bytes]),
-            copy => {
-                out.extend_from_slice(&self.saved[copy as usize]);
-                self.spare.push(copy);
-            }
+        let at = self.locate(page);
+        let state = *self.state_mut(at);
+        assert!(state.is_captured, "a page is written once for a checkpoint");
+        *self.state_mut(at) = PageState { is_captured: false, is_saved: false, ..state };
+
+        let table = &self.tables[at.table];
+        if !state.is_saved {
+            return table.encode_page(at.page, out);
+        }
+
+        let copy = core::mem::take(&mut self.saved[state.saved_at as usize]);
+        self.spare.push(state.saved_at);
+        if table.is_packed(at.page) {
+            return table.encode_packed(&copy, out);
+        }
+
+        out.extend_from_slice(&copy);
+        if at.page < table.first_pages() {
+            self.buffers.push(copy);
         }
     }
 
     /// Loads a page from a checkpoint.
     pub(super) fn load(&mut self, page: u32, bytes: &[u8]) {
-        let at = self.position(page);
-        self.flags[at] |= USED;
-        let page = &mut self.bytes[at * self.page_bytes..][..self.page_bytes];
-        // The pages of a table that has been emptied then take no memory.
-        if !(is_zero(bytes) && is_zero(page)) {
-            page.copy_from_slice(bytes);
+        self.drop_flat();
+        let at = self.locate(page);
+        self.state_mut(at).is_used = true;
+        self.tables[at.table].load_page(at.page, bytes);
+    }
+
+    /// Appends all pages, table by table.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.reserve(self.len() * self.page_bytes);
+        for table in &self.tables {
+            (0..table.pages()).for_each(|page| table.encode_page(page, out));
         }
     }
 
-    /// The bytes of all pages, for comparing states.
+    /// The bytes of all pages, for comparing states. They are a copy, which is kept until the next change.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
-        &self.bytes
+        self.flat.get_or_init(|| {
+            let mut bytes = Vec::new();
+            self.encode(&mut bytes);
+            Box::new(bytes)
+        })
+    }
+
+    #[cold]
+    fn flat_table(&self, table: usize) -> &[u8] {
+        let size = |table: &Table| table.pages() as usize * self.page_bytes;
+        let start: usize = self.tables[..table].iter().map(size).sum();
+        &self.bytes()[start..][..size(&self.tables[table])]
+    }
+
+    #[cold]
+    fn flat_slot(&self, table: usize, slot: u32) -> &[u8] {
+        let start = self.tables[table].page_of(slot) as usize * self.page_bytes;
+        &self.flat_table(table)[start..][self.tables[table].range_of(slot)]
+    }
+
+    #[inline]
+    fn drop_flat(&mut self) {
+        if self.flat.get().is_some() {
+            self.flat = OnceBox::new();
+        }
     }
 }

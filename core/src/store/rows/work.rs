@@ -214,8 +214,7 @@ impl Rows {
         let has_owner = match owner {
             Owner::Nothing => false,
             Owner::Entry(room, seq) => {
-                cuts.get(room as usize).is_some_and(|first| *first <= seq)
-                    || is_held(&self.frozen.holds, room, seq)
+                cuts.get(room as usize).copied().unwrap_or(1) <= seq || is_held(&self.frozen.holds, room, seq)
             }
             Owner::Room(room, base) => self.ends.get(room as usize).is_none_or(|end| end.frozen <= base),
         };

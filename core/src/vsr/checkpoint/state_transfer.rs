@@ -378,7 +378,8 @@ impl<M: Machine> Replica<M> {
         let Some(sync) = &mut self.sync else { return };
         let checkpoint =
             sync.target.and_then(|target| target.checkpoint()).expect("an offer is a checkpoint");
-        sync.opening = Some(Opening::new(shape, checkpoint));
+        sync.opening =
+            Some(Opening::with_packing(shape, checkpoint, self.machine.forest().pages().packing()));
         sync.enter(Stage::Opening);
         self.take_parts(effects);
     }

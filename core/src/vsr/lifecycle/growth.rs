@@ -66,8 +66,7 @@ impl<M: Machine> Replica<M> {
         let edge_memory = self.added_edge_memory();
         let Some(growth) = &mut self.growth else { return };
         let all = growth.claim(growth.first + edge_memory + self.machine.grown_memory());
-        // Growing copies the tables, which are less than half of a claim.
-        let spare = growth.budget.saturating_sub(all + growth.claimed / 2);
+        let spare = growth.budget.saturating_sub(all);
         let Some(commands) = may_propose.then(|| self.machine.growth(spare)).flatten() else { return };
         let proposal = (self.view, self.machine.forest().number(), commands);
         if proposal == growth.proposed {

@@ -146,6 +146,12 @@ impl Dedup {
         }
     }
 
+    pub(crate) fn grow(&mut self, limits: &Limits) {
+        self.author_slots.grow(limits.keys);
+        self.limit = limits.keys;
+        self.share = limits.keys_per_author();
+    }
+
     pub(crate) fn len(&self) -> u32 {
         self.links.len() as u32
     }

@@ -97,8 +97,7 @@ pub(crate) enum Command {
     Retention(Retention),
     /// Shows how full a running shard's tables are, and raises their sizes.
     ///
-    /// Sizes cannot be lowered again, and every replica needs the memory for them (docs/operating/sizing.md). The shard
-    /// pauses while it copies its tables.
+    /// Sizes cannot be lowered again, and every replica needs the memory for them (docs/operating/sizing.md).
     Capacity(Capacity),
     /// Shows the content of a stopped replica's data file. Changes nothing.
     Inspect(Inspect),
