@@ -26,6 +26,7 @@ mod process;
 #[path = "../faults/proxy.rs"]
 mod proxy;
 mod rates;
+mod rooms;
 #[path = "../faults/traffic.rs"]
 mod traffic;
 #[path = "../support/websocket.rs"]
@@ -44,11 +45,12 @@ use cluster::{Cluster, REPLICAS, SCRUB_CYCLE};
 use traffic::Client;
 
 const HELP: &str = "\
-cargo xtask growth [--json] [--plot] [--mix | --rates [--alone]] [--messages N] [--rooms N] [--window N]
+cargo xtask growth [--json] [--plot] [--create | --mix | --rates [--alone]] [--messages N] [--rooms N] [--window N]
 
   --messages  total messages [default: 20000000]; samples are taken at 1, 5, 10, 20 and 50 million and at the end
   --rooms     number of rooms [default: 100000]
   --window    messages in flight [default: 1024]
+  --create    measure only pauses and memory while --rooms private rooms are created; prints JSON
   --mix       measure only a product's traffic, with members, threads, edits, reactions and erasures; prints JSON
   --rates     after publishing the messages, measure only the latency that checkpoints add at several rates
   --alone     with --rates, use one replica: no other competes for its CPU, and no quorum hides its pauses
@@ -74,6 +76,8 @@ const LIGHT_RATE: u64 = 500;
 const REST: Duration = Duration::from_secs(30);
 /// The free disk space required per message and replica, in bytes.
 const BYTES_EACH: u64 = 320;
+/// The free disk space that `--create` requires per room and replica, in bytes.
+const ROOM_BYTES: u64 = 2_000;
 /// A replica that is not back after this long has failed, however large the shard.
 const TIMEOUT: Duration = Duration::from_secs(900);
 
@@ -82,6 +86,7 @@ struct Plan {
     json: bool,
     only_rates: bool,
     only_mix: bool,
+    only_rooms: bool,
     replicas: usize,
     /// Where figures and curves are written.
     plot: Option<PathBuf>,
@@ -96,6 +101,7 @@ fn parse(mut given: impl Iterator<Item = String>) -> Result<Option<Plan>, String
         json: false,
         only_rates: false,
         only_mix: false,
+        only_rooms: false,
         replicas: REPLICAS,
         plot: None,
         messages: 4_000,
@@ -116,6 +122,7 @@ fn parse(mut given: impl Iterator<Item = String>) -> Result<Option<Plan>, String
                 plan = Plan { full: true, messages: 20_000_000, rooms: 100_000, window: 1024, ..plan }
             }
             "--rates" => plan.only_rates = true,
+            "--create" => plan.only_rooms = true,
             "--mix" => plan.only_mix = true,
             "--alone" => plan.replicas = 1,
             "--json" => plan.json = true,
@@ -148,6 +155,12 @@ fn main() -> ExitCode {
     if let Err(why) = prepare_disk(&plan) {
         eprintln!("growth: {why}");
         return ExitCode::from(2);
+    }
+    if plan.only_rooms || !plan.full {
+        println!("{}", json!({"create": rooms::run(&plan)}));
+    }
+    if plan.only_rooms {
+        return ExitCode::SUCCESS;
     }
     if plan.only_mix || !plan.full {
         println!("{}", json!({"mix": mix::run(&plan)}));
@@ -230,7 +243,9 @@ fn prepare_disk(plan: &Plan) -> Result<(), String> {
         } else {
             0
         };
-    let (free, needed) = (disk.f_bavail * disk.f_frsize, messages * BYTES_EACH * plan.replicas as u64);
+    let free = disk.f_bavail * disk.f_frsize;
+    let per_replica = if plan.only_rooms { plan.rooms * ROOM_BYTES } else { messages * BYTES_EACH };
+    let needed = per_replica * plan.replicas as u64;
     if free < needed {
         let mib = |bytes: u64| bytes >> 20;
         let why = format!(

@@ -12,7 +12,7 @@ use crate::nodes::{Nodes, TIMEOUT};
 use crate::process::key;
 use crate::{Plan, median, millis, resident_mib};
 
-const NODES: [&str; 3] = ["a", "b", "c"];
+pub const NODES: [&str; 3] = ["a", "b", "c"];
 const MEMBERS: u64 = 5;
 const CONNECTIONS: u64 = 12;
 /// The messages that a connection sends at once, and the most commands among them that may read.
@@ -40,10 +40,10 @@ server_tokens = true
 type Command = (String, &'static str, Value);
 
 /// A backend's connection, which acts as any user.
-struct Backend(WebSocket<TcpStream>);
+pub struct Backend(WebSocket<TcpStream>);
 
 impl Backend {
-    fn connect(nodes: &Nodes, tenant: &str) -> Self {
+    pub fn connect(nodes: &Nodes, tenant: &str) -> Self {
         let token =
             nodes.operate(&format!("token backend --server --lifetime 12h --tenant {tenant}")).unwrap();
         let stream = TcpStream::connect(nodes.port("a", 1)).unwrap();
@@ -54,12 +54,12 @@ impl Backend {
         backend
     }
 
-    fn call(&mut self, user: &str, method: &'static str, members: Value) -> Value {
+    pub fn call(&mut self, user: &str, method: &'static str, members: Value) -> Value {
         self.call_all(&[(user.into(), method, members)]).remove(0)
     }
 
     /// Sends the commands together, and again after a temporary error. Returns their results.
-    fn call_all(&mut self, commands: &[Command]) -> Vec<Value> {
+    pub fn call_all(&mut self, commands: &[Command]) -> Vec<Value> {
         let (mut results, began) = (vec![Value::Null; commands.len()], Instant::now());
         loop {
             let mut waiting = 0;
