@@ -89,7 +89,7 @@ pub struct EntryHeader {
     /// (I26).
     pub release: U32,
     pub version: u8,
-    /// Zero, except for [`Self::reset_time`].
+    /// Zero, except for [`Self::reset_time`] and, in the last byte, the weight.
     pub reserved: [u8; 7],
 }
 
@@ -100,6 +100,9 @@ const _: () = assert!(size_of::<EntryHeader>() == ENTRY_HEADER);
 /// The latest allowed timestamp, in the year 2262. Clocks count signed nanoseconds, and the next
 /// entry's timestamp must not overflow.
 const TIME_MAX: u64 = i64::MAX as u64;
+
+/// The offset of the weight in [`EntryHeader::reserved`]. The bytes before it hold any time up to [`TIME_MAX`] in milliseconds.
+const WEIGHT_AT: usize = 6;
 
 /// The first release that can set a shard's time back.
 pub const RESET_RELEASE: u32 = 3;
@@ -118,12 +121,22 @@ impl EntryHeader {
     #[must_use]
     pub fn reset_time(&self) -> Option<u64> {
         let mut millis = [0; 8];
-        millis[..7].copy_from_slice(&self.reserved);
+        millis[..WEIGHT_AT].copy_from_slice(&self.reserved[..WEIGHT_AT]);
         Some(u64::from_le_bytes(millis).saturating_mul(1_000_000)).filter(|time| *time > 0)
     }
 
     pub(crate) fn set_reset_time(&mut self, time: Option<u64>) {
-        self.reserved.copy_from_slice(&(time.unwrap_or(0) / 1_000_000).to_le_bytes()[..7]);
+        self.reserved[..WEIGHT_AT]
+            .copy_from_slice(&(time.unwrap_or(0) / 1_000_000).to_le_bytes()[..WEIGHT_AT]);
+    }
+
+    /// How much of its checkpoint interval the entry takes beyond its size. See `vsr/checkpoint/interval.rs`.
+    pub(crate) fn weight(&self) -> u8 {
+        self.reserved[WEIGHT_AT]
+    }
+
+    pub(crate) fn set_weight(&mut self, weight: u8) {
+        self.reserved[WEIGHT_AT] = weight;
     }
 
     /// The time by which the entry's commands are checked, in Unix nanoseconds.
@@ -156,6 +169,7 @@ impl EntryHeader {
             && header.reset_time().is_none_or(|time| {
                 Rules::of(header.release.get()).time_resets && time < header.timestamp.get()
             })
+            && (header.weight() == 0 || Rules::of(header.release.get()).weighted_entries)
             && header.size.get() as usize == entry.len()
             && Digest::of(body) == header.body;
         is_valid.then_some((header, body))

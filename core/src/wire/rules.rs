@@ -107,6 +107,8 @@ pub(crate) struct Rules {
     pub(crate) remembers_refused_replies: bool,
     /// Every replica packs the rows of its rooms, so the primary budgets less memory for their growth.
     pub(crate) packed_rooms: bool,
+    /// An entry may have a weight, which brings the next checkpoint nearer.
+    pub(crate) weighted_entries: bool,
     /// The indexes of new runs say which sectors of a block hold a key.
     pub(crate) sector_maps: bool,
     /// Rows record the rooms in which each user has written, and a backfill adds those of earlier history.
@@ -169,6 +171,7 @@ impl Rules {
             placement_uses_reserve: release >= 4,
             remembers_refused_replies: release >= 4,
             packed_rooms: release >= 4,
+            weighted_entries: release >= 4,
             sector_maps: release >= 4,
             indexes_authors: release >= 4,
             marks_erased_entries: release >= 4,

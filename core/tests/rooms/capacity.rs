@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::{harness, harness_of_release_with, restart_from_checkpoint, team};
+use crate::support::cluster::Cluster;
 use crate::support::gateway::Harness;
 use crate::support::users::column_of;
 use tigerchat_core::chat::Limits;
@@ -102,4 +103,24 @@ fn a_user_and_a_tenant_fill_only_their_share() {
     assert_eq!(ada.error(harness, "member_set", add(0)), "quota_exceeded");
     ada.ok(harness, "room_delete", json!({"room": "team"}));
     bob.ok(harness, "room_create", json!({"room": "fourth"}));
+}
+
+#[test]
+fn entries_that_write_many_rows_end_an_interval_early() {
+    const SLOTS: u32 = 128;
+    let mut harness = Harness::on(Cluster::with_slots(3, SLOTS).upgraded());
+    let mut ada = harness.user(0, "ada");
+    let members = Vec::from_iter((0..90).map(|number| format!("u{number}")));
+    for number in 0..12 {
+        harness.pass(1_000);
+        ada.ok(&mut harness, "room_create", json!({"room": format!("r{number}"), "members": members}));
+    }
+    for _ in 0..40 {
+        ada.send(&mut harness, "r0", "hello");
+    }
+
+    harness.pass(1_000);
+    let ended_at = harness.cluster.view(0).checkpoint;
+    assert!((1..u64::from(SLOTS / 2)).contains(&ended_at), "{ended_at}");
+    assert!((1..3).all(|at| harness.cluster.view(at).checkpoint == ended_at));
 }

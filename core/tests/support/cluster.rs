@@ -253,7 +253,9 @@ impl Cluster {
         io.now = now;
         let mut effects = Vec::new();
         let zone = io.disk[..SUPERBLOCK_ZONE].to_vec();
-        let machine = Chat::new(self.config.limits, &self.config.layout);
+        // All replicas must reach the same state, however they keep it in memory.
+        let new_machine = if at == 1 { Chat::packed } else { Chat::new };
+        let machine = new_machine(self.config.limits, &self.config.layout);
         let timeouts = Timeouts { scrub_cycle: SCRUB_CYCLE, ..Timeouts::default() };
         let mut seed = [at as u8 + 1 + 16 * self.formats.get(at).unwrap_or(&0); 32];
         if at >= self.formats.len() {

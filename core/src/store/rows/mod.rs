@@ -45,6 +45,8 @@ const PLAIN: usize = 0;
 const TEXTS: usize = 1;
 /// A block is closed with less than this many bytes unused.
 pub(super) const WASTE_MAX: u64 = (8 + OVERHEAD + KEY_MAX + VALUE_MAX) as u64;
+/// The bytes of a row in a memtable, with its least share of both indexes.
+const ROW_MEMORY: u64 = 160;
 /// Maximum bytes of a note in the manifest.
 const NOTE_MAX: usize = 300;
 /// The key of a note that exists only while all rows are [pointers](Rows::put_pointer), so that entries need no fetch.
@@ -173,6 +175,11 @@ impl Rows {
     /// What is left of the budget. A row takes its key, its value and at most 30 bytes.
     pub(crate) fn bytes_left(&self) -> u64 {
         self.budget.saturating_sub(self.active.bytes.iter().sum::<usize>() as u64)
+    }
+
+    /// About how much memory the current interval's rows take.
+    pub(crate) fn active_memory(&self) -> u64 {
+        self.active.rows.len() as u64 * ROW_MEMORY
     }
 
     pub(super) fn frozen_bytes(&self) -> u64 {

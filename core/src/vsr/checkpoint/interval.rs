@@ -4,14 +4,23 @@
 //! only on the previous checkpoint and the log, so it is the same on all replicas and after every restart
 //! (H39).
 //!
+//! A short command can write many rows, which stay in memory until a checkpoint has them. While the rows outgrow the
+//! interval's bytes, the primary gives its entries a *weight*, which counts as further bytes.
+//!
 //! Invariant: no replica acknowledges an op beyond the second interval end after its checkpoint. So once an
 //! op after interval `k` is committed, checkpoint `k - 1` is durable on a quorum, and the blocks that it
 //! released can be reused (I33).
 
 use alloc::collections::VecDeque;
 
+use crate::shard::PIPELINE_MAX;
 use crate::store::layout::Layout;
 use crate::wire::entry::{Digest, EntryHeader};
+
+/// The bytes that one unit of weight stands for. The highest weight is a 32nd of an interval.
+fn weight_bytes(layout: &Layout) -> u64 {
+    layout.interval_bytes().div_ceil(32 * 256)
+}
 
 /// The progress of the current interval.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,7 +42,7 @@ struct Extent {
 impl Interval {
     /// Counts the next entry. Returns whether it ends the interval.
     pub(in crate::vsr) fn ends_with(&mut self, entry: &EntryHeader, layout: &Layout) -> bool {
-        let size = u64::from(entry.size.get());
+        let size = u64::from(entry.size.get()) + u64::from(entry.weight()) * weight_bytes(layout);
         let mean = |mean: u64, of: u64| if mean == 0 { size } else { ((of - 1) * mean + size).div_ceil(of) };
         (self.last, self.recent, self.usual) = (size, mean(self.recent, 8), mean(self.usual, 64));
         self.now.ops += 1;
@@ -43,6 +52,13 @@ impl Interval {
             self.now = Extent::default();
         }
         ends
+    }
+
+    /// The weight for a new entry, if the interval's rows take this much memory. The entries in flight have not been
+    /// counted yet, so each makes up for only its share of the excess.
+    pub(in crate::vsr) fn next_weight(&self, row_memory: u64, layout: &Layout) -> u8 {
+        let share = row_memory.saturating_sub(self.now.bytes) / PIPELINE_MAX as u64;
+        u8::try_from(share / weight_bytes(layout)).unwrap_or(u8::MAX)
     }
 
     /// Whether the last entry is over 1.5 times the usual size. Requests pile up like that when commits are

@@ -141,6 +141,13 @@ impl<M: Machine> Replica<M> {
         self.commit_min() + self.checkpointing.interval.ops_until(&self.config.layout, since_end)
     }
 
+    /// The [weight](interval) of the primary's next entry.
+    pub(in crate::vsr) fn next_weight(&self) -> u8 {
+        // While a checkpoint is due, the rows are still those of the interval that has ended.
+        let row_memory = if self.checkpointing.due { 0 } else { self.machine.forest().rows.active_memory() };
+        self.checkpointing.interval.next_weight(row_memory, &self.config.layout)
+    }
+
     /// Starts a due checkpoint, unless the previous one is still in progress. Returns whether execution may
     /// continue.
     pub(super) fn checkpoint_allows(&mut self) -> bool {

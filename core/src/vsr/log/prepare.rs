@@ -12,6 +12,7 @@ use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::wire::entry::{Digest, ENTRY_HEADER, ENTRY_VERSION, EntryHeader, RequestHeader, RequestKind};
 use crate::wire::flags::prepare::{ANSWER, COMMITTED, OF_THE_VIEW};
 use crate::wire::frame::{Command, Frame};
+use crate::wire::rules::Rules;
 
 impl<M: Machine> Replica<M> {
     /// Size in bytes of the next entry: as many queued requests as fit.
@@ -142,6 +143,11 @@ impl<M: Machine> Replica<M> {
         header.config = self.members.number.into();
         header.release = (head.release.get() + upgrade).into();
         header.version = ENTRY_VERSION;
+        header.set_weight(if Rules::of(head.release.get()).weighted_entries {
+            self.next_weight()
+        } else {
+            0
+        });
         header
     }
 
