@@ -13,7 +13,7 @@ use super::packed::{Packed as _, packed};
 use super::{Note, Tag, key_of, message_of};
 use crate::chat::ids::{MessageId, Person, Position, RoomId, Seq, StoredRoom};
 use crate::chat::legacy::Members;
-use crate::chat::tables::{self, Demand, Details, HAS_MEMBER_ROWS, MemberRow, Name, Row as _, number};
+use crate::chat::tables::{self, Demand, HAS_MEMBER_ROWS, MemberRow, Name, Row as _, number};
 use crate::chat::{Chat, SECOND, StoredName, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Bytes, Life, Owner, Source, concat};
