@@ -1,4 +1,8 @@
-"""Measures what idle connections cost a node, and how long they take to reconnect. Usage: measure.py [CONNECTIONS...]"""
+"""Measures what idle connections cost a node, and how long they take to reconnect.
+
+Usage: measure.py [CONNECTIONS...]
+       measure.py --nodes NODES...    what idle clusters cost, with two shards and one connected user for each node
+"""
 
 import os
 import re
@@ -10,12 +14,15 @@ from pathlib import Path
 
 from clients import Chat
 from crowd import Crowd
-from servers import FOR_CROWDS, Node
+from servers import FOR_CROWDS, Cluster, Node
 
 RUNS = 3
 # One ping interval, so that every connection is pinged once. The clients do not answer, which they may for 55 s.
 IDLE_SECONDS = 25
 ROOMS = 100
+# A multiple of the 2 s in which idle nodes repeat their work.
+CLUSTER_SECONDS = 10
+WORK = ("signature", "verification", "link_write", "turn", "flush")
 
 
 def resident_kib(node):
@@ -59,13 +66,59 @@ def run(count, uses_tls):
             return memory, 100 * idle, time.monotonic() - began, cpu_seconds(node) - cpu
 
 
-if __name__ == "__main__":
+def total_work(nodes):
+    metrics = "".join(node.admin("/metrics") for node in nodes)
+    return {kind: sum(map(float, re.findall(rf'_work_total{{kind="{kind}"}} (.*)', metrics))) for kind in WORK}
+
+
+def idle_period(nodes):
+    """The CPU time of all nodes in cores, and the work of one node in a second."""
+    work = total_work(nodes)
+    cpu = sum(map(cpu_seconds, nodes))
+    time.sleep(CLUSTER_SECONDS)
+
+    cores = (sum(map(cpu_seconds, nodes)) - cpu) / CLUSTER_SECONDS
+    rates = {kind: (total - work[kind]) / CLUSTER_SECONDS / len(nodes) for kind, total in total_work(nodes).items()}
+    return {"cores": cores, **rates}
+
+
+def run_cluster(count):
+    names = [f"n{number}" for number in range(count)]
+    flags = ["--shards", str(2 * count)]
+    with tempfile.TemporaryDirectory() as folder, Cluster(Path(folder), flags=flags, names=names) as cluster:
+        # Moves of replicas and leaders write to the disks.
+        assert any(idle_period(cluster.nodes)["flush"] == 0 for _ in range(30)), "the cluster does not become idle"
+
+        # Reading the inbox opens a session with every shard.
+        users = [Chat(node.socket_url(), node.mint(node.folder.name)) for node in cluster.nodes]
+        for user in users:
+            assert "rooms" in user.call("rooms")
+        idle_period(cluster.nodes)
+
+        periods = [idle_period(cluster.nodes) for _ in range(RUNS)]
+        return sorted(periods, key=lambda period: period["cores"])[RUNS // 2]
+
+
+def measure_clusters(counts):
+    print(f"median of {RUNS} periods: nodes, the cores that all take, and the work of one node in a second")
+    for count in counts:
+        print(count, *(f"{name} {value:.3g}" for name, value in run_cluster(count).items()), sep=", ", flush=True)
+
+
+def measure_connections(counts):
     print(
         f"medians of {RUNS} runs: connections, KiB each, idle CPU %, seconds to reconnect, the node's CPU seconds in it"
     )
-    for count in map(int, sys.argv[1:] or ["5000", "19000"]):
+    for count in counts:
         for uses_tls in (False, True):
             figures = zip(*(run(count, uses_tls) for _ in range(RUNS)), strict=True)
             print(
                 count, "TLS" if uses_tls else "plain", *(f"{statistics.median(one):.2f}" for one in figures), flush=True
             )
+
+
+if __name__ == "__main__":
+    if sys.argv[1:2] == ["--nodes"]:
+        measure_clusters(map(int, sys.argv[2:] or ["3", "12"]))
+    else:
+        measure_connections(map(int, sys.argv[1:] or ["5000", "19000"]))

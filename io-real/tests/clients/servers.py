@@ -163,12 +163,12 @@ class Member(Node):
 
 
 class Cluster(contextlib.ExitStack):
-    """Three nodes, each with a replica and an edge. `prepare` is called with each before it starts."""
+    """By default three nodes, each with a replica and an edge. `prepare` is called with each before it starts."""
 
-    def __init__(self, folder, settings=(), prepare=lambda node: None, flags=()):
+    def __init__(self, folder, settings=(), prepare=lambda node: None, flags=(), names="abc"):
         super().__init__()
-        first = free_ports(12)
-        ports = {name: first + 4 * at for at, name in enumerate("abc")}
+        first = free_ports(4 * len(names))
+        ports = {name: first + 4 * at for at, name in enumerate(names)}
         init(folder, *flags, **ports)
         self.nodes = [Member(folder, name, port, dict(settings)) for name, port in ports.items()]
         with contextlib.ExitStack() as started:
