@@ -11,6 +11,7 @@ use crate::chat::rows::authors::{IndexWriter, author_id, has_text};
 use crate::chat::rows::notes::IndexingNote;
 use crate::chat::rows::packed::{Packed as _, packed};
 use crate::chat::rows::{Claim, Note, Tag};
+use crate::chat::state::Phase;
 use crate::chat::tables::{self, records};
 use crate::chat::{Chat, NEVER_FULL, Turn, history};
 use crate::errors::ErrorCode;
@@ -79,6 +80,7 @@ impl Chat {
     pub(in crate::chat) fn wants_backfill(&self) -> bool {
         self.rules().indexes_authors
             && self.is_extended()
+            && self.fence.phase != Phase::Branched
             && self.unindexed_rooms() > 0
             && self.check_backfill_space(self.forest.rows.budget() / 4).is_ok()
     }
