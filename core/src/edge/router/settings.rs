@@ -145,7 +145,7 @@ impl Edge {
 
     /// Sets the time between two slices of fan-out. The IO layer raises it above zero while its sockets have a backlog.
     #[doc(hidden)]
-    pub fn set_slice_pause(&mut self, pause: core::time::Duration) {
+    pub fn set_slice_pause(&mut self, pause: Duration) {
         self.env.slicing.pause = pause;
     }
 

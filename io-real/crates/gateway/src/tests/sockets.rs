@@ -5,7 +5,7 @@ use std::net::Shutdown;
 
 use tigerchat_core::io::{Clients as _, CloseCode};
 
-use super::super::sockets::{INPUT_MAX, READ};
+use super::super::sockets::{INPUT_MAX, READ, WRITES_MAX};
 use super::super::turn::ClientEvent;
 use super::{HANDSHAKE, Harness, head, output, send};
 
@@ -225,4 +225,22 @@ fn line_clients_have_tcp_keepalive() {
     let mut harness = Harness::new(1, |_| {});
     let (_client, id) = harness.open(harness.line, b"");
     assert!(rustix::net::sockopt::socket_keepalive(harness.gateway.sockets.socket(id)).unwrap());
+}
+
+#[test]
+fn a_turn_writes_to_a_bounded_number_of_sockets_unless_one_has_much_output() {
+    let mut harness = Harness::new(1, |_| {});
+    let clients: Vec<_> = (0..=WRITES_MAX).map(|_| harness.open(harness.line, b"")).collect();
+
+    for (last_bytes, writes) in [(1, WRITES_MAX), (16 * 1024, WRITES_MAX + 1)] {
+        clients.iter().for_each(|(_, id)| output(&mut harness.gateway, *id, b"x"));
+        output(&mut harness.gateway, clients[WRITES_MAX].1, &vec![b'x'; last_bytes]);
+        harness.turn();
+        assert_eq!(harness.turn.events.len(), writes);
+        assert_eq!(harness.gateway.has_backlog(), writes < clients.len());
+        assert_eq!(harness.gateway.deadline().is_some(), writes < clients.len());
+
+        harness.turn();
+        assert!(!harness.gateway.has_backlog());
+    }
 }
