@@ -58,3 +58,15 @@ fn an_ordinary_room_has_only_one_order() {
     let page = region.ok("ada", "history", json!({"order": "merged", "after": 1}));
     assert_eq!(["body", "origin"].map(|it| column_of(&page["messages"], it)), [json!(["b"]), json!([null])]);
 }
+
+#[test]
+fn a_merged_page_finds_the_message_before_a_wave_of_reactions() {
+    let all = &mut world::<2>();
+    let seq = all[EU].send("ada", "topic");
+    for method in ["react", "unreact"].repeat(2_050) {
+        all[EU].ok("ada", method, json!({"seq": seq, "emoji": "x"}));
+    }
+
+    let page = all[EU].ok("ada", "history", json!({"order": "merged", "current": true}));
+    assert_eq!(column_of(&page["messages"], "body"), json!(["topic"]));
+}

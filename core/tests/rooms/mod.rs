@@ -23,6 +23,7 @@ mod recovery;
 mod restrictions;
 mod rows;
 mod shares;
+mod waves;
 
 use serde_json::json;
 

@@ -10,13 +10,16 @@
 //! | finding the start of a thread whose parent retention removed | 4 |
 //! | a thread's lane entries | one more than they fill, per part of history crossed; half the remaining budget |
 //! | a room's messages | the same |
+//! | skipping a wave of other entries | about 4/3 of the binary logarithm of the blocks that it fills |
 //! | a thread's messages | one per message |
 
 mod merged;
+mod waves;
 
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use self::waves::Wave;
 use super::budget::{BlockBudget, or_partial};
 use crate::chat::answer::page_counts::PageCounts;
 use crate::chat::answer::{Page, begin, refuse};
@@ -36,7 +39,7 @@ use crate::wire::page::{PageQuery, Span};
 /// Maximum number of replies looked up for one page of a thread.
 const REPLIES_MAX: u32 = 256;
 
-/// Maximum number of entries that a page covers in one direction, if only its messages count.
+/// Maximum number of entries that a page reads in one direction, if only its messages count. It may skip more.
 const COVERED_MAX: u32 = 4096;
 
 /// What a page's limit counts.
@@ -348,7 +351,7 @@ impl Timeline {
         Ok(count)
     }
 
-    /// Like [`Self::write_from`], for a room. Entries that do not count are made up for by reading on. They only mark
+    /// Like [`Self::write_from`], for a room. Entries that do not count are made up for by reading on, or skipped. They only mark
     /// how far the page reaches, so they are written at its ends alone, and without their bodies.
     fn write_entries(
         &self,
@@ -363,16 +366,18 @@ impl Timeline {
         }
 
         let room = RoomFields::of(&chat.forest, self.room);
+        let base = chat.base(self.room);
         let mut count = 0_u32;
+        let mut skipped = 0;
+        let mut step = limit;
         let mut left = limit;
         let mut last = Vec::new();
+        let mut wave = Wave::default();
 
         loop {
             let before = count;
-            let step = left.max(count.min(COVERED_MAX.saturating_sub(count)));
-            let from =
-                if direction == Direction::Up { from + u64::from(count) } else { from - u64::from(count) };
-            let mut step = step;
+            let covered = u64::from(count) + skipped;
+            let from = if direction == Direction::Up { from + covered } else { from - covered };
             let mut threads = Vec::new();
 
             if chat.may_have(self.room, HAS_THREADS) {
@@ -391,25 +396,42 @@ impl Timeline {
                 let is_left_out = !is_counted && count > 0;
                 let is_put = left > 0
                     && if is_left_out { fits(&event, page, reserved) } else { put(event, page, reserved) };
-                if is_put {
-                    page.cover(record);
-                    last.clear();
-                    if is_left_out {
-                        event.encode(&mut last).expect(NEVER_FULL);
-                    }
+                if !is_put {
+                    return Ok(false);
                 }
-                count += u32::from(is_put);
-                left -= u32::from(is_put && is_counted);
-                Ok(is_put)
+
+                page.cover(record);
+                last.clear();
+                if is_left_out {
+                    event.encode(&mut last).expect(NEVER_FULL);
+                }
+
+                count += 1;
+                if is_counted {
+                    left -= 1;
+                    wave = Wave::default();
+                } else {
+                    wave.extend(record, if event.parent > 0 { base + event.parent } else { 0 });
+                }
+                Ok(is_counted || !wave.is_long(chat))
             })?;
 
-            if left == 0 || count - before < step || count >= COVERED_MAX {
-                if let Ok(last) = Entry::decode(&mut Reader::new(&last)) {
-                    page.put_event(&last);
-                }
-                return Ok(count.into());
+            if wave.is_long(chat) && count < COVERED_MAX {
+                // The wave's last entry is read, because the page may end with it.
+                skipped +=
+                    self.rest_of_wave(chat, &core::mem::take(&mut wave), leg, budget)?.saturating_sub(1);
+                step = left.saturating_add(1);
+            } else if left == 0 || count - before < step || count >= COVERED_MAX {
+                break;
+            } else {
+                step = left.max(step.saturating_mul(2).min(count).min(COVERED_MAX - count));
             }
         }
+
+        if let Ok(last) = Entry::decode(&mut Reader::new(&last)) {
+            page.put_event(&last);
+        }
+        Ok(u64::from(count) + skipped)
     }
 
     /// The room sequences of the replies on a page of a thread.

@@ -22,6 +22,10 @@ use crate::wire::chat::KIND_MESSAGE;
 use crate::wire::global::{EntryId, Order};
 use crate::wire::page::{PageQuery, Span};
 
+/// Maximum number of rows that a page reads in one direction to find its first message. The counts by which a wave is
+/// skipped hold only in the order of arrival.
+const SEARCHED_MAX: u32 = 65_536;
+
 /// One direction of a page: the positions, each with whether it counts, and whether more follow.
 struct Half {
     entries: Vec<(u64, bool)>,
@@ -122,19 +126,23 @@ impl Timeline {
     ) -> Half {
         let mut half = Half { entries: Vec::new(), has_more: false };
         let mut covered = 0;
+        let mut covered_max = SEARCHED_MAX;
         let first = chat.first(self.room);
         let sink = &mut |id: &[u8], value: &[u8]| {
             let MergedEntry { position: Position(position), kind } = MergedEntry::unpack(value);
             if until.is_some_and(|until| EntryId::of(id).stamp() >= until) {
                 return false;
             }
-            half.has_more = position >= first && (left == 0 || covered == COVERED_MAX);
+            half.has_more = position >= first && (left == 0 || covered >= covered_max);
             if position >= first && !half.has_more {
                 let is_counted = self.counted == Counted::Entries || kind == KIND_MESSAGE;
                 half.entries.pop_if(|(_, was_counted)| !*was_counted && covered > 1);
                 half.entries.push((position, is_counted));
                 left -= u32::from(is_counted);
                 covered += 1;
+                if is_counted {
+                    covered_max = covered_max.min(covered + COVERED_MAX);
+                }
             }
             !half.has_more
         };
