@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{EU, US, heal, regions, world};
-use crate::support::users::{column, column_of};
+use crate::support::users::{column, column_of, number};
 
 #[test]
 fn every_kind_of_position_pages_a_room_and_a_thread() {
@@ -63,10 +63,29 @@ fn an_ordinary_room_has_only_one_order() {
 fn a_merged_page_finds_the_message_before_a_wave_of_reactions() {
     let all = &mut world::<2>();
     let seq = all[EU].send("ada", "topic");
-    for method in ["react", "unreact"].repeat(2_050) {
-        all[EU].ok("ada", method, json!({"seq": seq, "emoji": "x"}));
+    for nth in 0..4_100 {
+        all[EU].ok("ada", "react", json!({"seq": seq, "emoji": "x", "remove": nth % 2 == 1}));
     }
 
     let page = all[EU].ok("ada", "history", json!({"order": "merged", "current": true}));
     assert_eq!(column_of(&page["messages"], "body"), json!(["topic"]));
+}
+
+#[test]
+fn the_edge_resolves_a_marker_in_a_merged_page() {
+    let all = &mut world::<2>();
+    for nth in 0..6 {
+        all[nth % 2].send("ada", "text");
+    }
+    heal(all);
+
+    let region = &mut all[US];
+    let page = region.ok("bob", "history", json!({"order": "merged", "current": true}));
+    let mut seqs: Vec<u64> =
+        page["messages"].as_array().unwrap().iter().map(|it| number(&it["seq"])).collect();
+    seqs.sort_unstable();
+    for (seq, unread) in seqs.into_iter().zip((0..6).rev()) {
+        assert_eq!(region.ok("bob", "read", json!({"seq": seq}))["unread"], unread);
+    }
+    assert_eq!((0..2).map(|edge| region.harness.edge(edge).marker_cache_hits()).sum::<u64>(), 6);
 }

@@ -4,10 +4,11 @@ use serde_json::{Value, json};
 use tigerchat_core::edge::EdgeTimeouts;
 use tigerchat_core::wire::frame::Command;
 
+use super::waves::react_often;
 use super::{harness, harness_of_release, restart_from_checkpoint, team, upgrade};
 use crate::support::cluster::Cluster;
 use crate::support::gateway::{Harness, limits};
-use crate::support::users::User;
+use crate::support::users::{User, number};
 
 #[derive(Debug, PartialEq, Eq)]
 struct Marked {
@@ -108,6 +109,93 @@ fn a_marker_in_a_received_page_causes_no_query_and_reads_no_history() {
         }
         assert_eq!(block_reads(harness), before, "{method}");
         assert!(harness.edge(1).marker_cache_hits() >= 5, "{method}");
+    }
+}
+
+/// Marks each sequence after the history has left all caches, and expects its unread count without any read.
+#[track_caller]
+fn assert_free_markers(harness: &mut Harness, user: &mut User, expected: &[(u64, u64)]) {
+    let before = evict_history(harness, user);
+    for &(seq, unread) in expected {
+        assert_eq!(mark(harness, user, json!({"seq": seq})), Marked { unread, queries: 0 }, "{seq}");
+    }
+    assert_eq!(block_reads(harness), before);
+}
+
+#[test]
+fn a_marker_in_a_page_of_a_thread_reads_nothing() {
+    for is_current in [false, true] {
+        let harness = &mut harness();
+        let (mut ada, mut bob) = team(harness);
+        let parent = mixed_entries(harness, &mut ada, &mut bob);
+        let replies = [(); 2].map(|()| {
+            let reply = ada.ok(harness, "publish", json!({"room": "team", "parent": parent, "body": 1}));
+            ada.ok(harness, "react", json!({"room": "team", "seq": reply["seq"], "emoji": "x"}));
+            ada.send_many(harness, "team", "between", 2);
+            number(&reply["seq"])
+        });
+
+        harness.pass(200);
+        bob.ok(harness, "history", json!({"room": "team", "thread": parent, "current": is_current}));
+        assert_free_markers(harness, &mut bob, &[(replies[0], 5), (replies[1], 2)]);
+    }
+}
+
+#[test]
+fn a_marker_in_a_page_before_the_users_last_message_reads_nothing() {
+    // Forward from the marker, and back from the user's last message.
+    for starts in [[2, 6, 10], [12, 8, 4]] {
+        let harness = &mut harness();
+        let (mut ada, mut bob) = team(harness);
+        mixed_entries(harness, &mut ada, &mut bob);
+        assert_eq!(bob.send(harness, "team", "last"), 15);
+
+        for from in starts {
+            bob.ok(harness, "history", json!({"room": "team", "from": from, "limit": 4}));
+        }
+        assert_free_markers(harness, &mut bob, &[(3, 10), (4, 10), (7, 7), (11, 3)]);
+    }
+}
+
+#[test]
+fn a_marker_in_a_page_between_unseen_own_messages_is_exact() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    mixed_entries(harness, &mut ada, &mut bob);
+    bob.send(harness, "team", "last");
+
+    bob.ok(harness, "history", json!({"room": "team", "from": 7, "limit": 2}));
+    assert_eq!(mark(harness, &mut bob, json!({"seq": 7})).unread, 7);
+}
+
+#[test]
+fn a_marker_at_a_push_far_behind_reads_nothing() {
+    for replicas in [1, 3] {
+        let harness = &mut Harness::on(Cluster::new(replicas).upgraded());
+        let (mut ada, mut bob) = team(harness);
+        bob.ok(harness, "subscribe", json!({"room": "team"}));
+        let first = mixed_entries(harness, &mut ada, &mut bob);
+        react_often(harness, &mut ada, first + 3, 1_030);
+        bob.send(harness, "team", "own");
+        ada.send_many(harness, "team", "after the wave", 2);
+
+        assert_free_markers(harness, &mut bob, &[(first, 12), (first + 3, 11), (first + 500, 2)]);
+    }
+}
+
+#[test]
+fn own_messages_that_the_feed_has_not_shown_are_not_unread() {
+    for crossing in 1..=3 {
+        let harness = &mut harness();
+        let (mut ada, mut bob) = team(harness);
+        bob.ok(harness, "subscribe", json!({"room": "team"}));
+        let first = mixed_entries(harness, &mut ada, &mut bob);
+        harness.pass(200);
+
+        harness.cluster.lost.push(Command::Committed);
+        bob.send_many(harness, "team", "crossing", crossing);
+        assert_eq!(mark(harness, &mut bob, json!({"seq": first})).unread, 10);
+        assert_eq!(harness.edge(1).marker_cache_hits(), 1);
     }
 }
 

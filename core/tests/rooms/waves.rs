@@ -8,8 +8,8 @@ use crate::support::users::{User, column_of, number};
 
 /// Adds this many entries to `team`, by setting and removing a reaction.
 pub(super) fn react_often(harness: &mut Harness, user: &mut User, seq: u64, count: usize) {
-    for method in ["react", "unreact"].into_iter().cycle().take(count) {
-        user.ok(harness, method, json!({"room": "team", "seq": seq, "emoji": "x"}));
+    for nth in 0..count {
+        user.ok(harness, "react", json!({"room": "team", "seq": seq, "emoji": "x", "remove": nth % 2 == 1}));
     }
 }
 

@@ -35,8 +35,8 @@ pub(crate) struct EdgeOptions {
     pub(crate) filters_feeds: bool,
     /// The cap on each budget of commands. A small cap makes the users' bursts wait for their turns.
     pub(crate) budget_max: Option<usize>,
-    /// The most pages whose counts a connection remembers for its read markers.
-    counted_pages_max: Option<usize>,
+    /// The size of the caches for read markers.
+    marker_cache_size: Option<usize>,
     /// The most connections of a slice of fan-out.
     slice_size: Option<usize>,
     /// The time between two slices, in which subscribers and their rights can change.
@@ -56,7 +56,7 @@ impl EdgeOptions {
             .then(|| (*random.pick(&[100, 250, 500]), *random.pick(&[8, 16, 40])));
         let filters_feeds = Random::new(seed, "feed filter", 0).chance(FILTERED);
         let budget_max = random.chance(BUDGETED).then(|| *random.pick(&[4, 8, 16, 1_024]));
-        let counted_pages_max = *random.pick(&[None, Some(1), Some(256)]);
+        let marker_cache_size = *random.pick(&[None, Some(1), Some(256)]);
 
         let sizes: &[usize] = if has_crowd { &[8, 32] } else { &[1, 1, 2] };
         let slice_size = random.chance(SLICED).then(|| *random.pick(sizes));
@@ -66,7 +66,7 @@ impl EdgeOptions {
             user_rate,
             filters_feeds,
             budget_max,
-            counted_pages_max,
+            marker_cache_size,
             slice_size,
             slice_pause,
         }
@@ -80,8 +80,8 @@ impl EdgeOptions {
             edge.trace_slices(size);
             edge.set_slice_pause(self.slice_pause);
         }
-        if let Some(pages) = self.counted_pages_max {
-            edge.set_counted_pages_max(pages);
+        if let Some(size) = self.marker_cache_size {
+            edge.set_marker_cache_size(size);
         }
         if let Some(users) = self.counts_above {
             edge.set_presence_counts_above(users);

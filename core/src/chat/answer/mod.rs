@@ -14,6 +14,7 @@ use crate::store::history::record::Record;
 use crate::wire::chat::{ANSWER_HEAD, AnswerHead};
 use crate::wire::codec::Put;
 use crate::wire::global::Entry;
+use crate::wire::rooms::MemberCounts;
 
 /// The offset of the epoch in a head.
 pub(super) const EPOCH_AT: usize = 4;
@@ -26,8 +27,10 @@ pub(super) struct Page<'a> {
     /// Offset of the head in the answer.
     start: usize,
     pub(super) count: u32,
-    /// For a member's page of a room.
+    /// For a member's page of entries.
     pub(super) marker_counts: Option<PageCounts>,
+    /// With `marker_counts`, the ordinal of each event.
+    ordinals: Vec<u64>,
 }
 
 impl Page<'_> {
@@ -50,9 +53,16 @@ impl Page<'_> {
         self.put([&bytes, &[]])
     }
 
+    /// The bytes that are left for the next event. The first one may take the space of the counts.
+    pub(super) fn space(&self) -> usize {
+        let has_counts = self.marker_counts.is_some() && self.count > 0;
+        let reserved = if has_counts { MemberCounts::encoded_size(self.count as usize + 1) } else { 0 };
+        self.answer.remaining().saturating_sub(reserved)
+    }
+
     /// Appends an event. Returns false if it does not fit.
     pub(super) fn put_event(&mut self, event: &Entry<'_>) -> bool {
-        let fits = self.answer.remaining() >= event.size();
+        let fits = self.space() >= event.size();
         if fits {
             let mut out = Buffered::new(&mut *self.answer);
             event.encode(&mut out).and_then(|()| out.flush()).expect("it fits");
@@ -61,10 +71,18 @@ impl Page<'_> {
         fits
     }
 
-    /// Notes that the page's range includes an entry.
+    /// Notes that the page's range includes an entry. Call it after appending the entry, if that is not left out.
     pub(super) fn cover(&mut self, record: &Record<'_>) {
         if let Some(counts) = &mut self.marker_counts {
             counts.cover(record);
+            self.ordinals.resize(self.count as usize, counts.ordinal);
+        }
+    }
+
+    /// Appends the entry that was covered last, after it had been left out.
+    pub(super) fn put_covered(&mut self, event: &Entry<'_>) {
+        if self.put_event(event) {
+            self.ordinals.extend(self.marker_counts.map(|counts| counts.ordinal));
         }
     }
 
@@ -91,9 +109,12 @@ impl Page<'_> {
     }
 
     /// Like [`Self::finish`], for a page that may continue in both directions.
-    pub(super) fn finish_both(mut self, newer: bool, older: bool) {
-        if let Some(numbers) = self.marker_counts.and_then(PageCounts::numbers) {
-            self.set_numbers(numbers);
+    pub(super) fn finish_both(self, newer: bool, older: bool) {
+        if let Some(counts) = self.marker_counts.filter(|counts| counts.has_unread_entry) {
+            assert_eq!(self.ordinals.len(), self.count as usize, "each event is covered");
+            if self.answer.remaining() >= MemberCounts::encoded_size(self.ordinals.len()) {
+                self.answer.put(&counts.member.encode(&self.ordinals)).expect("it fits");
+            }
         }
 
         let end = self.start + ANSWER_HEAD;
@@ -168,7 +189,7 @@ pub(super) fn begin<'a>(
 
     let mut out: &mut dyn PutAnswer = &mut *answer;
     head.encode(&mut out).expect("it fits");
-    Some(Page { answer, start, count: 0, marker_counts: None })
+    Some(Page { answer, start, count: 0, marker_counts: None, ordinals: Vec::new() })
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ pub(super) mod pages;
 
 use self::budget::{BLOCKS_MAX, ReadBudget, or_partial};
 use super::Chat;
-use super::answer::page_counts::PageCounts;
+use super::answer::page_counts::{PageCounts, SCAN_RECORDS};
 use super::answer::{begin, refuse};
 use super::ids::RoomId;
 use super::tables::{number, records};
@@ -20,8 +20,7 @@ use crate::wire::chat::MessageEvent;
 use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;
 
-/// The limits of one [`scan`]. The other blocks are for a search by time.
-const SCAN_RECORDS: u32 = 8192;
+/// The blocks of one [`scan`]. The other blocks are for a search by time.
 const SCAN_BLOCKS: u32 = BLOCKS_MAX - 3;
 
 /// Answers with up to `limit` messages from a sequence on, or with the newest if that is zero.

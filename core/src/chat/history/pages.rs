@@ -114,7 +114,7 @@ pub(crate) fn answer(
     };
 
     if order != Order::Arrival && chat.is_global(id) {
-        return timeline.answer_merged(chat, query, order, &mut budget, answer);
+        return timeline.answer_merged(chat, query, order, marker_counts, &mut budget, answer);
     }
 
     let range = timeline.range(chat, query, &mut budget)?;
@@ -122,9 +122,8 @@ pub(crate) fn answer(
 
     if timeline.parent > 0 {
         page.set_numbers([timeline.first, timeline.last]);
-    } else {
-        page.marker_counts = marker_counts;
     }
+    page.marker_counts = marker_counts;
 
     let Ok(range) = range else {
         page.finish_both(false, false);
@@ -332,6 +331,9 @@ impl Timeline {
                     page,
                     leg.reserved,
                 );
+                if is_put {
+                    page.cover(record);
+                }
                 Ok(is_put)
             };
 
@@ -429,7 +431,7 @@ impl Timeline {
         }
 
         if let Ok(last) = Entry::decode(&mut Reader::new(&last)) {
-            page.put_event(&last);
+            page.put_covered(&last);
         }
         Ok(u64::from(count) + skipped)
     }
@@ -494,7 +496,7 @@ fn event<'a>(
 
 /// Whether at least `reserved` bytes would remain free after a message.
 fn fits(event: &Entry<'_>, page: &Page<'_>, reserved: usize) -> bool {
-    page.answer.remaining() >= reserved + event.size()
+    page.space() >= reserved + event.size()
 }
 
 /// Appends a message if it fits, or is the page's first.

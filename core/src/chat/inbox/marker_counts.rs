@@ -116,14 +116,25 @@ impl Chat {
         let position = self.entry_at(id, Seq(seq)).position.0;
         let moves = row.role().is_member() && position > row.read.get();
         let is_retained = (self.first(id) - 1..=self.room_row(id).head).contains(&position);
-        let is_near = row.last_own.get().saturating_sub(position) <= u64::from(FETCHED_MAX);
+
+        // The edge has counted the entries up to this position.
+        let feed_counts = wanted.feed_counts.filter(|_| self.room_row(id).epoch <= wanted.known_op);
+        let counted = position.saturating_add(feed_counts.map_or(0, |counts| counts.entries));
+        let is_near = row.last_own.get().saturating_sub(counted) <= u64::from(FETCHED_MAX);
         if !(self.rules().resolves_markers && moves && is_retained && is_near) {
             return Ok(());
         }
 
         let mut marker = self.marker_with_totals(id, row, seq);
-        let later_entries = self.details(id).last_message.get().saturating_sub(position);
-        if self.has_only_unread_messages(id, row) {
+        if let Some(counts) = feed_counts {
+            marker.ordinal = counts.ordinal;
+            marker.own = marker.own.saturating_sub(counts.own);
+        }
+
+        let later_entries = self.details(id).last_message.get().saturating_sub(counted);
+        if feed_counts.is_some() && row.last_own.get() <= counted + 1 {
+            marker.own = marker.own.saturating_sub(u64::from(row.last_own.get() > counted));
+        } else if self.has_only_unread_messages(id, row) {
             marker.ordinal -= later_entries;
         } else if later_entries == 1 && position + 1 == self.room_row(id).head {
             // One message has crossed the marker. Before the head, `last_message` may be a guess.
@@ -132,7 +143,7 @@ impl Chat {
         } else if later_entries > RECENT_MAX {
             return Ok(());
         } else if self.marker_needs_history(id, row, seq) {
-            let next = position + 1;
+            let next = counted + 1;
             if wanted.avoids_blocks && !self.forest.is_in_interval(number(&self.forest, id), next) {
                 return Ok(());
             }

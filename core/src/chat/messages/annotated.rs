@@ -56,9 +56,14 @@ impl Chat {
 
             let mut positions = Vec::new();
             let mut needed = Needed::default();
+            let mut rest = reader.rest().len();
             while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
                 positions.extend((message.kind == KIND_MESSAGE).then_some(Position(base + message.seq)));
+                rest = reader.rest().len();
             }
+
+            // The counts for read markers follow the annotations.
+            let counts = page.split_off(page.len() - rest);
 
             let count = positions.len() as u32;
             let mut source = Source::new(blocks);
@@ -69,6 +74,9 @@ impl Chat {
             if needed.blocks <= FOR_EDITS {
                 for message in annotated {
                     message.encode(self, id, blocks, &mut page).inspect_err(|_| needed.announce(blocks))?;
+                }
+                if count > 1 || page.len() + counts.len() <= answer.remaining() {
+                    page.extend_from_slice(&counts);
                 }
                 if page.len() <= answer.remaining() {
                     answer.put(&page).expect("it fits");

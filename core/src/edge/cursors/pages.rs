@@ -8,105 +8,189 @@ use alloc::vec::Vec;
 
 use crate::types::TenantId;
 use crate::wire::chat::{AnswerHead, KIND_MESSAGE, Query};
-use crate::wire::global::Entry;
-use crate::wire::rooms::{Asker, Marker, Subject};
+use crate::wire::codec::Reader;
+use crate::wire::global::{Entry, GlobalQuery};
+use crate::wire::rooms::{Asker, Marker, MemberCounts, Subject};
+
+/// The most stretches of one room. They hold any one page.
+const STRETCHES_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct CountedPages {
-    /// The oldest is first.
-    pages: Vec<CountedPage>,
+    /// The room of the last page is last.
+    rooms: Vec<CountedRoom>,
 }
 
+/// What a user's pages have shown of a room, in any order and with any gaps.
 #[derive(Debug)]
-struct CountedPage {
+struct CountedRoom {
     tenant: TenantId,
     room: Box<str>,
     user: Box<str>,
-    /// The sequence of the oldest entry.
-    first: u64,
-    /// The marker at the newest entry.
-    last: Marker,
-    messages: Vec<PageMessage>,
+    epoch: u64,
+    /// The room's head at the time of `member`. No stretch is after it.
+    head: u64,
+    member: MemberCounts,
+    /// The oldest is first. They may overlap.
+    stretches: Vec<Stretch>,
 }
 
-#[derive(Debug)]
-struct PageMessage {
-    /// The low bits of the sequence, which are unique within a page.
-    seq: u16,
-    is_own: bool,
+/// Consecutive entries of one kind.
+#[derive(Clone, Copy, Debug)]
+struct Stretch {
+    /// The sequence before the first entry.
+    after: u64,
+    /// The number of messages up to `after`.
+    ordinal: u64,
+    length: u32,
+    kind: EntryKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum EntryKind {
+    OwnMessage,
+    OtherMessage,
+    NoMessage,
 }
 
 impl CountedPages {
-    /// Remembers the answer to a query, if it is a room's page with counts.
-    pub(crate) fn remember<'a>(
+    /// Remembers the answer to a query, if it is a page with counts.
+    pub(crate) fn remember(
         &mut self,
         query: &[u8],
         head: &AnswerHead,
-        entries: impl Iterator<Item = Entry<'a>>,
-        pages_max: usize,
+        mut items: Reader<'_>,
+        rooms_max: usize,
     ) {
-        let Some(page) = CountedPage::of(query, head, entries) else { return };
-        if self.pages.len() >= pages_max {
-            self.pages.remove(0);
+        let mut ordinals = items.clone();
+        let Ok(member) = MemberCounts::find(&mut ordinals, head.count) else { return };
+        let Some(subject) = subject_of(query) else { return };
+
+        let known = self.rooms.iter().position(|room| room.subject() == subject);
+        let known = known.map(|index| self.rooms.remove(index)).filter(|room| room.epoch == head.epoch);
+        let mut room = known.unwrap_or_else(|| CountedRoom::new(subject, head.epoch));
+        if head.head >= room.head {
+            room.head = head.head;
+            room.member = member;
         }
-        self.pages.push(page);
+
+        while let Ok(ordinal) = ordinals.u64()
+            && let Ok(entry) = Entry::decode(&mut items)
+        {
+            room.add(Stretch::of(&entry, ordinal, subject.user));
+        }
+
+        if self.rooms.len() >= rooms_max {
+            self.rooms.remove(0);
+        }
+        self.rooms.push(room);
     }
 
-    /// The resolved marker at a sequence, if a page covers it.
+    /// The resolved marker at a sequence, if the pages give its counts.
     pub(crate) fn marker(&self, subject: Subject<'_>, seq: u64) -> Option<Marker> {
-        let mut covering = self.pages.iter().rev().filter(|page| (page.first..=page.last.seq).contains(&seq));
-        covering.find(|page| page.subject() == subject).map(|page| page.marker(seq))
+        let room = self.rooms.iter().find(|room| room.subject() == subject)?;
+        let ordinal = room.ordinal(seq)?;
+        let own_after = if seq >= room.member.last_own { 0 } else { room.own_after(ordinal)? };
+        Some(Marker { epoch: room.epoch, seq, ordinal, own: room.member.own.checked_sub(own_after)? })
     }
 
     /// Forgets the pages of a room that has been replaced.
     pub(crate) fn forget(&mut self, epoch: u64) {
-        self.pages.retain(|page| page.last.epoch != epoch);
+        self.rooms.retain(|room| room.epoch != epoch);
     }
 }
 
-impl CountedPage {
-    fn of<'a>(query: &[u8], head: &AnswerHead, entries: impl Iterator<Item = Entry<'a>>) -> Option<Self> {
-        let [ordinal, own] = head.thread;
-        if ordinal == 0 || head.error.is_some() {
-            return None;
+fn subject_of(query: &[u8]) -> Option<Subject<'_>> {
+    let (asker, query) = Asker::split(query);
+    let user = asker?.user;
+    match (Query::decode(query), GlobalQuery::decode(query)) {
+        (Ok(Query::History { tenant, room, .. }), _) => Some(Subject { tenant, room, user }),
+        (Ok(Query::Page(page)), _) | (_, Ok(GlobalQuery::Page(page, _))) => {
+            Some(Subject { tenant: page.tenant, room: page.room, user })
         }
+        _ => None,
+    }
+}
 
-        let (asker, query) = Asker::split(query);
-        let user = asker?.user;
-        let (tenant, room) = match Query::decode(query).ok()? {
-            Query::History { tenant, room, .. } => (tenant, room),
-            Query::Page(page) if page.thread == 0 => (page.tenant, page.room),
-            _ => return None,
-        };
-
-        let mut first = u64::MAX;
-        let mut last = Marker { epoch: head.epoch, seq: 0, ordinal, own };
-        let mut messages = Vec::new();
-        for entry in entries.take(head.count as usize) {
-            first = first.min(entry.seq);
-            last.seq = last.seq.max(entry.seq);
-            if entry.kind == KIND_MESSAGE {
-                messages.push(PageMessage { seq: entry.seq as u16, is_own: entry.author == user });
-            }
-        }
-
-        let has_unique_bits = last.seq.checked_sub(first)? <= u64::from(u16::MAX);
-        has_unique_bits.then(|| Self { tenant, room: room.into(), user: user.into(), first, last, messages })
+impl CountedRoom {
+    fn new(Subject { tenant, room, user }: Subject<'_>, epoch: u64) -> Self {
+        let member = MemberCounts::default();
+        Self { tenant, room: room.into(), user: user.into(), epoch, head: 0, member, stretches: Vec::new() }
     }
 
     fn subject(&self) -> Subject<'_> {
         Subject { tenant: self.tenant, room: &self.room, user: &self.user }
     }
 
-    fn marker(&self, seq: u64) -> Marker {
-        let mut marker = Marker { seq, ..self.last };
-        for message in &self.messages {
-            let offset = message.seq.wrapping_sub(self.first as u16);
-            if self.first + u64::from(offset) > seq {
-                marker.ordinal = marker.ordinal.saturating_sub(1);
-                marker.own = marker.own.saturating_sub(u64::from(message.is_own));
+    fn add(&mut self, entry: Stretch) {
+        match self.stretches.last_mut().filter(|last| last.kind == entry.kind && last.length < u32::MAX) {
+            Some(last) if last.end() == entry.after => last.length += 1,
+            Some(last) if entry.end() == last.after => *last = Stretch { length: last.length + 1, ..entry },
+            _ => {
+                if self.stretches.len() == STRETCHES_MAX {
+                    self.stretches.drain(..STRETCHES_MAX / 8);
+                }
+                self.stretches.push(entry);
             }
         }
-        marker
+    }
+
+    /// The number of messages up to a sequence. It is also known in a gap whose two ends have the same number.
+    fn ordinal(&self, seq: u64) -> Option<u64> {
+        let at_least =
+            self.stretches.iter().filter(|it| it.after <= seq).map(|it| it.ordinal_near(seq)).max()?;
+        let at_most =
+            self.stretches.iter().filter(|it| it.end() >= seq).map(|it| it.ordinal_near(seq)).min()?;
+        (at_least == at_most).then_some(at_least)
+    }
+
+    /// The user's messages after this many of the room's. The pages must reach the user's last message, or else the marker.
+    fn own_after(&self, ordinal: u64) -> Option<u64> {
+        let counted = self.ordinal(self.member.last_own).and_then(|last| self.own_between(ordinal, last));
+        counted.or_else(|| {
+            let read = self.ordinal(self.member.read).filter(|read| *read <= ordinal)?;
+            self.member.seen?.checked_sub(read)?.checked_sub(self.own_between(read, ordinal)?)
+        })
+    }
+
+    /// The user's messages between two ordinals, if every message between them is known.
+    fn own_between(&self, mut from: u64, to: u64) -> Option<u64> {
+        let mut own = 0;
+        while from < to {
+            let stretch = self.stretches.iter().find(|it| (it.ordinal..it.last_ordinal()).contains(&from))?;
+            let next = stretch.last_ordinal().min(to);
+            if stretch.kind == EntryKind::OwnMessage {
+                own += next - from;
+            }
+            from = next;
+        }
+        Some(own)
+    }
+}
+
+impl Stretch {
+    fn of(entry: &Entry<'_>, ordinal: u64, user: &str) -> Self {
+        let kind = match entry.kind {
+            KIND_MESSAGE if entry.author == user => EntryKind::OwnMessage,
+            KIND_MESSAGE => EntryKind::OtherMessage,
+            _ => EntryKind::NoMessage,
+        };
+        let ordinal = ordinal.saturating_sub(u64::from(kind != EntryKind::NoMessage));
+        Self { after: entry.seq.saturating_sub(1), ordinal, length: 1, kind }
+    }
+
+    /// The sequence of the last entry.
+    fn end(&self) -> u64 {
+        self.after + u64::from(self.length)
+    }
+
+    fn last_ordinal(&self) -> u64 {
+        self.ordinal_near(self.end())
+    }
+
+    /// The number of messages up to a sequence, or up to the nearer end if the sequence is outside.
+    fn ordinal_near(&self, seq: u64) -> u64 {
+        let entries = seq.min(self.end()).saturating_sub(self.after);
+        self.ordinal.saturating_add(if self.kind == EntryKind::NoMessage { 0 } else { entries })
     }
 }

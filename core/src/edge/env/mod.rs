@@ -78,11 +78,11 @@ pub(crate) struct Env {
     pub(crate) refusals: [u64; REGISTRY.len()],
     /// Refusals of the id of a later fork. They are counted through a shared reference.
     pub(crate) later_history_refusals: AtomicU64,
-    /// Markers with a sequence that one of their connection's pages has resolved, and those that none has.
+    /// Markers with a sequence for which a page or the feed has given counts, and the others.
     pub(crate) marker_cache_hits: u64,
     pub(crate) marker_cache_misses: u64,
-    /// The most pages whose counts a connection remembers.
-    pub(crate) counted_pages_max: usize,
+    /// The most rooms whose pages a connection remembers.
+    pub(crate) counted_rooms_max: usize,
     /// In a simulation that traces the admission of commands, the largest budget of a session.
     pub(crate) traced_budget: Option<usize>,
     pub(crate) slicing: Slicing,
@@ -118,7 +118,7 @@ impl Env {
             later_history_refusals: AtomicU64::new(0),
             marker_cache_hits: 0,
             marker_cache_misses: 0,
-            counted_pages_max: 4,
+            counted_rooms_max: 4,
             traced_budget: None,
             slicing: Slicing::default(),
             lineage: Lineage::default(),

@@ -11,6 +11,7 @@ mod inbox;
 mod markers;
 mod passes;
 mod presence;
+mod recent;
 mod rooms;
 mod signals;
 mod subscriptions;

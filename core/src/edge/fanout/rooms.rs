@@ -10,6 +10,7 @@ use litemap::LiteMap;
 use super::markers::{MarkerLog, Markers};
 use super::passes::{Passes, RoomQueue};
 use super::presence::{Presence, RoomPresence};
+use super::recent::{RecentMessages, Trail};
 use super::summaries::{Summaries, SummaryTimers};
 use crate::edge::connections::Connection;
 use crate::edge::cursors::Subscription;
@@ -35,6 +36,7 @@ pub(crate) struct Room {
     pub(super) markers: Option<Box<MarkerLog>>,
     /// It exists once the room has had more subscribers than one slice.
     pub(super) queue: Option<Box<RoomQueue>>,
+    pub(super) trail: Option<Trail>,
 }
 
 impl Room {
@@ -54,6 +56,7 @@ pub(crate) struct Rooms {
     pub(super) markers: Markers,
     pub(super) summary_timers: SummaryTimers,
     pub(super) passes: Passes,
+    pub(super) recent: RecentMessages,
     /// A reusable buffer for the frames of a burst.
     pub(super) scratch: Vec<u8>,
     subscriptions: u64,
@@ -127,6 +130,7 @@ impl Rooms {
             summaries: None,
             markers: None,
             queue: None,
+            trail: None,
         };
         let at = self.free.pop().unwrap_or(self.list.len());
         if at == self.list.len() {

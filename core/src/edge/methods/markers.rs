@@ -4,11 +4,11 @@ use super::Call;
 use crate::edge::api::{Consistency, Served};
 use crate::edge::upstream::{Answer, Question, Step, Waiter, Waiting};
 use crate::errors::ErrorCode;
-use crate::wire::rooms::{Action, Guard, Marker, RoomQuery, UnresolvedMarker};
+use crate::wire::rooms::{Action, FeedCounts, Guard, Marker, RoomQuery, UnresolvedMarker};
 
 impl Call<'_> {
-    /// Moves the user's read marker, by default to the room's head.
-    pub(crate) fn mark_read(&mut self, seq: Option<u64>) -> Served {
+    /// Moves the user's read marker, by default to the room's head. `from_feed` has the feed's counts, with their op.
+    pub(crate) fn mark_read(&mut self, seq: Option<u64>, from_feed: Option<(FeedCounts, u64)>) -> Served {
         if !self.upstream.support.rules().resolves_markers {
             return self.query_marker(seq);
         }
@@ -20,7 +20,8 @@ impl Call<'_> {
         let timeout = u64::try_from(self.env.timeouts.read.as_nanos()).unwrap_or(u64::MAX);
         let marker = UnresolvedMarker {
             seq,
-            known_op,
+            known_op: from_feed.map_or(known_op, |(_, op)| op),
+            feed_counts: from_feed.map(|(counts, _)| counts),
             deadline: self.env.now.wall.0.saturating_add(timeout),
             avoids_blocks: self.upstream.session.replicas().len() == 1,
         };
@@ -28,8 +29,9 @@ impl Call<'_> {
         let what = Waiting::Reply(self.to.method);
 
         let cached = seq.and_then(|seq| client.cursors.pages.marker(self.subject(), seq));
-        self.env.marker_cache_hits += u64::from(cached.is_some());
-        self.env.marker_cache_misses += u64::from(cached.is_none() && seq.is_some());
+        let is_hit = cached.is_some() || from_feed.is_some();
+        self.env.marker_cache_hits += u64::from(is_hit);
+        self.env.marker_cache_misses += u64::from(!is_hit && seq.is_some());
 
         match cached {
             // Even an empty guard is sent. After a refusal, it shows that no query has been tried.

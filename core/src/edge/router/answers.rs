@@ -90,8 +90,8 @@ impl Edge {
             client.cursors.pages.remember(
                 &read.query,
                 &answer.head,
-                answer.entries(),
-                self.env.counted_pages_max,
+                answer.items.clone(),
+                self.env.counted_rooms_max,
             );
         }
 

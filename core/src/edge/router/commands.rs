@@ -6,7 +6,8 @@
 use super::Edge;
 use crate::chat::is_long_name;
 use crate::edge::api::{
-    Command, Consistency, InboxRange, Method, PeopleRequest, Refusal, Reply, ReplyTo, Request, Scope, Served,
+    Command, Conditions, Consistency, InboxRange, Method, PeopleRequest, Refusal, Reply, ReplyTo, Request,
+    Scope, Served,
 };
 use crate::edge::auth::{User, gate};
 use crate::edge::codec::Format;
@@ -17,6 +18,7 @@ use crate::edge::upstream::Waiting;
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, Transport};
 use crate::types::{ConnectionId, ShardId};
+use crate::wire::rooms::Subject;
 
 impl Edge {
     /// Handles one frame or line, or `None` for one that was too long to read.
@@ -101,7 +103,7 @@ impl Edge {
             Request::Member(change, key) => call.set_member(change, key),
             Request::Members(page, read) => call.member_page(page, &read),
             Request::Presence { page, read } => call.presence(page, &read),
-            Request::Read { seq } => call.mark_read(seq),
+            Request::Read { seq } => self.mark_read(shard, to, user, room, command.conditions, seq),
             Request::Revoke { user, key } => call.revoke(user.as_deref(), key),
             Request::Status => {
                 let features = self.features(user);
@@ -125,6 +127,20 @@ impl Edge {
             Request::Whoami => self.identify(to, user),
             Request::Connect(_) | Request::Ping => unreachable!("they need no user"),
         }
+    }
+
+    fn mark_read(
+        &mut self,
+        shard: ShardId,
+        to: ReplyTo,
+        user: &User,
+        room: &str,
+        conditions: Conditions,
+        seq: Option<u64>,
+    ) -> Served {
+        let subject = Subject { tenant: user.tenant, room, user: &user.name };
+        let from_feed = seq.and_then(|seq| self.rooms.feed_counts(shard, subject, seq));
+        Call { conditions, ..self.call(shard, to, user, room) }.mark_read(seq, from_feed)
     }
 
     fn take_own_rate(&mut self, user: &User, command: &Command<'_>) -> Served {

@@ -137,10 +137,12 @@ impl Edge {
         self.env.routing.set_shares(tenants);
     }
 
-    /// For the simulator: sets the most pages whose counts a connection remembers, which is at least one.
+    /// For the simulator: sets the most rooms whose pages a connection remembers for read markers, and the most pushed
+    /// messages that the edge remembers. Both are at least one.
     #[doc(hidden)]
-    pub fn set_counted_pages_max(&mut self, pages: usize) {
-        self.env.counted_pages_max = pages.max(1);
+    pub fn set_marker_cache_size(&mut self, size: usize) {
+        self.env.counted_rooms_max = size.max(1);
+        self.rooms.set_recent_messages_max(size);
     }
 
     /// Sets the time between two slices of fan-out. The IO layer raises it above zero while its sockets have a backlog.

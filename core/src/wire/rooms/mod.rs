@@ -4,6 +4,7 @@
 mod command;
 pub(super) mod event;
 mod guard;
+mod page_counts;
 mod query;
 mod unresolved;
 
@@ -15,9 +16,10 @@ pub use self::command::{
 pub use self::event::{Membership, ShardEvent};
 pub(crate) use self::guard::{Finding, Guard, Guarded, Texts, UnfitParent, fingerprint, plain_emoji};
 pub use self::guard::{STRICT_RELEASE, encode_erasure};
+pub(crate) use self::page_counts::MemberCounts;
 pub(crate) use self::query::Encryption;
 pub use self::query::{Annotation, Asker, InboxItem, MemberItem, RoomInfo, RoomQuery};
-pub(crate) use self::unresolved::UnresolvedMarker;
+pub(crate) use self::unresolved::{FeedCounts, UnresolvedMarker};
 use super::codec::{Malformed, Put, Reader};
 use crate::pool::Full;
 

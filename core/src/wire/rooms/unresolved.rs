@@ -7,6 +7,32 @@ use super::Marker;
 
 /// The flag beside the known op that encodes [`UnresolvedMarker::avoids_blocks`].
 const AVOIDS_BLOCKS: u64 = 1 << 63;
+/// The flag beside the known op that puts [`UnresolvedMarker::feed_counts`] in place of the deadline.
+const HAS_FEED_COUNTS: u64 = 1 << 62;
+const KNOWN_OP_MAX: u64 = HAS_FEED_COUNTS - 1;
+
+/// What an edge has seen of a room on its feed, from a marker on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FeedCounts {
+    /// The number of messages up to the marker.
+    pub(crate) ordinal: u64,
+    /// The number of entries that it has seen after the marker.
+    pub(crate) entries: u64,
+    /// The user's own messages among those entries.
+    pub(crate) own: u64,
+}
+
+impl FeedCounts {
+    /// `None` if a number is too large.
+    fn packed(self) -> Option<u64> {
+        let fits = self.ordinal < 1 << 32 && self.entries < 1 << 20 && self.own < 1 << 12;
+        fits.then_some(self.ordinal << 32 | self.entries << 12 | self.own)
+    }
+
+    fn unpack(bits: u64) -> Self {
+        Self { ordinal: bits >> 32, entries: (bits >> 12) & 0xf_ffff, own: bits & 0xfff }
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnresolvedMarker {
@@ -18,6 +44,8 @@ pub(crate) struct UnresolvedMarker {
     pub(crate) deadline: u64,
     /// The op must read no block of history for this marker. A replica without peers would stop at a damaged block.
     pub(crate) avoids_blocks: bool,
+    /// Only for a marker with a sequence, which needs no deadline. They are of the room that existed at `known_op`.
+    pub(crate) feed_counts: Option<FeedCounts>,
 }
 
 impl Marker {
@@ -30,9 +58,10 @@ impl Marker {
         let seq = (self.seq != u64::MAX).then_some(self.seq);
         (self.epoch == 0).then_some(UnresolvedMarker {
             seq,
-            known_op: self.ordinal & !AVOIDS_BLOCKS,
+            known_op: self.ordinal & KNOWN_OP_MAX,
             deadline: self.own,
             avoids_blocks: self.ordinal & AVOIDS_BLOCKS != 0,
+            feed_counts: (self.ordinal & HAS_FEED_COUNTS != 0).then(|| FeedCounts::unpack(self.own)),
         })
     }
 }
@@ -40,7 +69,8 @@ impl Marker {
 impl UnresolvedMarker {
     pub(crate) fn encoded(self) -> Marker {
         let flag = if self.avoids_blocks { AVOIDS_BLOCKS } else { 0 };
-        let ordinal = self.known_op.min(!AVOIDS_BLOCKS) | flag;
-        Marker { epoch: 0, seq: Marker::seq_or_head(self.seq), ordinal, own: self.deadline }
+        let counts = self.feed_counts.and_then(FeedCounts::packed);
+        let ordinal = self.known_op.min(KNOWN_OP_MAX) | flag | counts.map_or(0, |_| HAS_FEED_COUNTS);
+        Marker { epoch: 0, seq: Marker::seq_or_head(self.seq), ordinal, own: counts.unwrap_or(self.deadline) }
     }
 }

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use zerocopy::IntoBytes as _;
 
 use super::{COVERED_MAX, Counted, Timeline, event, put};
+use crate::chat::answer::page_counts::PageCounts;
 use crate::chat::answer::{Page, begin};
 use crate::chat::history::ascending;
 use crate::chat::history::budget::BlockBudget;
@@ -39,6 +40,7 @@ impl Timeline {
         chat: &Chat,
         query: &PageQuery<'_>,
         order: Order,
+        marker_counts: Option<PageCounts>,
         budget: &mut BlockBudget<'_>,
         answer: &mut dyn PutAnswer,
     ) -> Result<(), Unanswered> {
@@ -50,6 +52,7 @@ impl Timeline {
         if self.parent > 0 {
             page.set_numbers([self.first, self.last]);
         }
+        page.marker_counts = marker_counts;
 
         let Ok(start) = start else {
             page.finish(false);
@@ -177,6 +180,9 @@ impl Timeline {
                 let mut entry = event(chat, &room, record, thread.as_slice())?;
                 entry.message.body = if is_counted { entry.body } else { &[] };
                 is_put = put(entry, page, reserved);
+                if is_put {
+                    page.cover(record);
+                }
                 Ok(false)
             });
 

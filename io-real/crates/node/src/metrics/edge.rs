@@ -37,8 +37,8 @@ pub fn collect_edge(out: &mut Snapshot, edge: &Edge) {
         "Refusals of clients that know a later history.",
         edge.later_history_refusals(),
     );
-    add("edge_marker_cache_hits_total", "Read markers in a remembered page.", edge.marker_cache_hits());
-    add("edge_marker_cache_misses_total", "Read markers in no remembered page.", edge.marker_cache_misses());
+    add("edge_marker_cache_hits_total", "Read markers at a remembered position.", edge.marker_cache_hits());
+    add("edge_marker_cache_misses_total", "Read markers at other positions.", edge.marker_cache_misses());
     add("edge_ignored_total", "Frames that the edge ignored.", stats.ignored);
     let took = Duration::from_nanos(stats.request_nanos);
     out.add("edge_request_seconds_total", "Time that answered requests to the shard took.", &[], took);
