@@ -338,8 +338,9 @@ impl<M: Machine> Replica<M> {
         let durable = replica.superblock.durable();
         let checkpoint = durable.checkpoint.checkpoint().filter(|_| !durable.transferring);
         let shape = replica.machine.forest().shape().clone();
-        let opening = checkpoint
-            .map(|checkpoint| Opening::with_packing(shape, checkpoint, machine.forest().pages().packing()));
+        let opening = checkpoint.map(|checkpoint| {
+            Opening::with_packing(shape, checkpoint, replica.machine.forest().pages().packing())
+        });
         let mut stage = Stage::Checkpoint;
         if opening.is_none() {
             replica.load_own_checkpoint(None);
