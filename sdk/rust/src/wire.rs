@@ -530,7 +530,7 @@ pub struct SubscribeRequest {
     /// Starts with this many of the newest entries, at most 200.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last: Option<u32>,
-    /// `users`, the default, or `counts` to receive only counts while the room is large.
+    /// `users`, the default, `counts` to receive only counts while the room is large, or `none`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub presence: Option<String>,
     /// Follows only the replies to this message.
@@ -539,6 +539,12 @@ pub struct SubscribeRequest {
     /// Also pushes the other members' read markers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub markers: Option<bool>,
+    /// `entries`, the default, or `counts` to receive summaries in place of other users' reactions and changes of members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reactions: Option<String>,
+    /// With `since` and counts, the `counted` that the previous subscription has reached.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub counted: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -1156,6 +1162,9 @@ pub struct Subscription {
     #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
     pub op: u64,
     pub shard: u32,
+    /// Present if the subscription gets summaries, which cover the entries after this one.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
+    pub counted: Option<u64>,
 }
 
 /// The place in the log of a change that has no entry.
@@ -1269,6 +1278,7 @@ pub struct Push {
     pub going_away: Option<GoingAway>,
     pub marker: Option<Marker>,
     pub blocks_changed: Option<Empty>,
+    pub summary: Option<Summary>,
 }
 
 /// An entry of a room.
@@ -1334,6 +1344,50 @@ pub struct Reaction {
     pub own: bool,
 }
 
+/// What a subscription with counts gets in place of other users' reactions and changes of members.
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[cfg(test)]
+pub struct Summary {
+    /// The subscription's position.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
+    pub seq: u64,
+    /// Summaries have covered all entries up to this one.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
+    pub counted: u64,
+    pub messages: Vec<MessageTotals>,
+    pub members_changed: Option<bool>,
+    /// The totals of messages up to this one may have changed without being sent.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
+    pub stale: Option<u64>,
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
+    pub op: u64,
+    pub shard: u32,
+}
+
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[cfg(test)]
+pub struct MessageTotals {
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
+    pub seq: u64,
+    /// The room's head when the totals were read.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
+    pub as_of: u64,
+    pub reactions: Vec<ReactionTotal>,
+}
+
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[cfg(test)]
+pub struct ReactionTotal {
+    pub emoji: String,
+    pub count: u32,
+}
+
 /// The subscription has caught up.
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 #[serde(default)]
@@ -1342,6 +1396,10 @@ pub struct Reaction {
 pub struct Live {
     #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
     pub seq: u64,
+    /// Present if the subscription gets summaries.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
+    pub op: Option<u64>,
+    pub shard: Option<u32>,
 }
 
 /// The subscription has ended.

@@ -339,12 +339,16 @@ type SubscribeRequest struct {
 	Since *Position `json:"since,omitzero"`
 	// Starts with this many of the newest entries, at most 200.
 	Last *uint32 `json:"last,omitzero"`
-	// `users`, the default, or `counts` to receive only counts while the room is large.
+	// `users`, the default, `counts` to receive only counts while the room is large, or `none`.
 	Presence *string `json:"presence,omitzero"`
 	// Follows only the replies to this message.
 	Thread *uint64 `json:"thread,string,omitzero"`
 	// Also pushes the other members' read markers.
 	Markers *bool `json:"markers,omitzero"`
+	// `entries`, the default, or `counts` to receive summaries in place of other users' reactions and changes of members.
+	Reactions *string `json:"reactions,omitzero"`
+	// With `since` and counts, the `counted` that the previous subscription has reached.
+	Counted *uint64 `json:"counted,string,omitzero"`
 }
 
 type Position struct {
@@ -744,6 +748,8 @@ type Subscription struct {
 	Next  uint64 `json:"next,string"`
 	Op    uint64 `json:"op,string"`
 	Shard uint32 `json:"shard"`
+	// Present if the subscription gets summaries, which cover the entries after this one.
+	Counted *uint64 `json:"counted,string,omitzero"`
 }
 
 // The place in the log of a change that has no entry.
@@ -820,6 +826,7 @@ type Push struct {
 	GoingAway     *GoingAway      `json:"going_away,omitzero"`
 	Marker        *Marker         `json:"marker,omitzero"`
 	BlocksChanged *Empty          `json:"blocks_changed,omitzero"`
+	Summary       *Summary        `json:"summary,omitzero"`
 }
 
 // An entry of a room.
@@ -863,9 +870,38 @@ type Reaction struct {
 	Own   bool   `json:"own"`
 }
 
+// What a subscription with counts gets in place of other users' reactions and changes of members.
+type Summary struct {
+	// The subscription's position.
+	Seq uint64 `json:"seq,string"`
+	// Summaries have covered all entries up to this one.
+	Counted        uint64          `json:"counted,string"`
+	Messages       []MessageTotals `json:"messages,omitzero"`
+	MembersChanged *bool           `json:"members_changed,omitzero"`
+	// The totals of messages up to this one may have changed without being sent.
+	Stale *uint64 `json:"stale,string,omitzero"`
+	Op    uint64  `json:"op,string"`
+	Shard uint32  `json:"shard"`
+}
+
+type MessageTotals struct {
+	Seq uint64 `json:"seq,string"`
+	// The room's head when the totals were read.
+	AsOf      uint64          `json:"as_of,string"`
+	Reactions []ReactionTotal `json:"reactions,omitzero"`
+}
+
+type ReactionTotal struct {
+	Emoji string `json:"emoji"`
+	Count uint32 `json:"count"`
+}
+
 // The subscription has caught up.
 type Live struct {
 	Seq uint64 `json:"seq,string"`
+	// Present if the subscription gets summaries.
+	Op    *uint64 `json:"op,string,omitzero"`
+	Shard *uint32 `json:"shard,omitzero"`
 }
 
 // The subscription has ended.

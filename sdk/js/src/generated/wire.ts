@@ -403,12 +403,16 @@ export interface SubscribeRequest {
   since?: Position;
   /** Starts with this many of the newest entries, at most 200. */
   last?: number;
-  /** `users`, the default, or `counts` to receive only counts while the room is large. */
+  /** `users`, the default, `counts` to receive only counts while the room is large, or `none`. */
   presence?: string;
   /** Follows only the replies to this message. */
   thread?: U64Like;
   /** Also pushes the other members' read markers. */
   markers?: boolean;
+  /** `entries`, the default, or `counts` to receive summaries in place of other users' reactions and changes of members. */
+  reactions?: string;
+  /** With `since` and counts, the `counted` that the previous subscription has reached. */
+  counted?: U64Like;
 }
 
 export interface Position {
@@ -807,6 +811,8 @@ export interface Subscription {
   next: U64;
   op: U64;
   shard: number;
+  /** Present if the subscription gets summaries, which cover the entries after this one. */
+  counted?: U64;
 }
 
 /** The place in the log of a change that has no entry. */
@@ -883,6 +889,7 @@ export interface Push {
   going_away?: GoingAway;
   marker?: Marker;
   blocks_changed?: Empty;
+  summary?: Summary;
 }
 
 /** An entry of a room. */
@@ -926,9 +933,38 @@ export interface Reaction {
   own: boolean;
 }
 
+/** What a subscription with counts gets in place of other users' reactions and changes of members. */
+export interface Summary {
+  /** The subscription's position. */
+  seq: U64;
+  /** Summaries have covered all entries up to this one. */
+  counted: U64;
+  messages: MessageTotals[];
+  members_changed?: boolean;
+  /** The totals of messages up to this one may have changed without being sent. */
+  stale?: U64;
+  op: U64;
+  shard: number;
+}
+
+export interface MessageTotals {
+  seq: U64;
+  /** The room's head when the totals were read. */
+  as_of: U64;
+  reactions: ReactionTotal[];
+}
+
+export interface ReactionTotal {
+  emoji: string;
+  count: number;
+}
+
 /** The subscription has caught up. */
 export interface Live {
   seq: U64;
+  /** Present if the subscription gets summaries. */
+  op?: U64;
+  shard?: number;
 }
 
 /** The subscription has ended. */
