@@ -131,7 +131,7 @@ impl Founded {
 #[test]
 fn h58_a_new_cluster_moves_no_replica_and_no_leader() {
     let layouts: [&[&str]; 4] =
-        [&[""], &["a", "b", "c"], &["a", "b", "c", "d"], &["a", "b", "c", "d", "d", "d"]];
+        [&[""], &["a", "b", "c"], &["a", "b", "c", "d"], &["a", "b", "c", "a", "a", "d"]];
     let mut moved = Vec::new();
     for zones in layouts {
         for count in (3..=12).chain([24]) {
@@ -146,6 +146,13 @@ fn h58_a_new_cluster_moves_no_replica_and_no_leader() {
         }
     }
     assert!(moved.is_empty(), "{moved:#?}");
+}
+
+#[test]
+fn only_a_replica_of_the_first_shard_moves_if_its_nodes_miss_the_largest_zone() {
+    let nodes = ["a", "b", "c", "d", "d"].map(|zone| Node { zone, ..NODE });
+    let steps = found(&nodes, 10, ReplicaId(0)).steps();
+    assert!(steps.len() == 1 && steps[0].starts_with("move the replica of shard 1 "), "{steps:?}");
 }
 
 #[test]

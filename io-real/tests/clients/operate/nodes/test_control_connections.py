@@ -6,7 +6,7 @@ from operated import Site
 from servers import wait_until
 
 # A connection that is not kept carries at most four requests.
-REQUESTS = 12
+REQUESTS = 8
 
 
 def wait_for_requests_without_a_handshake(node):

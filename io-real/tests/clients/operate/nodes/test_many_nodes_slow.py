@@ -26,7 +26,7 @@ class LargeSite(Site):
         super().__init__(folder, ["a", *(f"n{at}" for at in range(1, NODES))], flags=["--shards", SHARDS])
         self.began = time.monotonic()
         mint = self["a"].mint
-        self["a"].mint = functools.cache(lambda user: mint(user, "--tenant", TENANT, "--ttl", "12h"))
+        self["a"].mint = functools.cache(lambda user: mint(user, "--tenant", TENANT, "--lifetime", "12h"))
 
     def history(self, room):
         return super().history(room, "--tenant", TENANT)
@@ -80,7 +80,7 @@ def lose_coordinator(site, load):
 
 
 def restart(site, name):
-    site.long_ctl("drain", name, "--over", "1s")
+    site.ctl("drain", name, "--over", "1s")
     site.stop(name)
     assert site[name].process.returncode == 0
     site.spawn(name)
