@@ -265,6 +265,15 @@ mod tests {
         assert_eq!((done.from, done.to, done.view), (ReplicaId(1), ReplicaId(0), 3));
     }
 
+    /// A replica answers an id on its newest link, so a shared id would let a question draw a session's replies away.
+    #[test]
+    fn each_link_of_an_operator_has_its_own_id() {
+        let operator = operator(&Arc::new(Leadership::default()));
+        let first = operator.cluster.connect(ReplicaId(0)).expect("it listens");
+        let second = operator.cluster.connect(ReplicaId(0)).expect("it listens");
+        assert_ne!(first.id, second.id);
+    }
+
     #[test]
     fn a_silent_replica_does_not_delay_the_answer_of_the_primary() {
         let mut operator = operator(&Arc::new(Leadership::default()));
