@@ -50,7 +50,8 @@ struct Stretch {
 enum EntryKind {
     OwnMessage,
     OtherMessage,
-    NoMessage,
+    /// Not a message.
+    Uncounted,
 }
 
 impl CountedPages {
@@ -173,9 +174,9 @@ impl Stretch {
         let kind = match entry.kind {
             KIND_MESSAGE if entry.author == user => EntryKind::OwnMessage,
             KIND_MESSAGE => EntryKind::OtherMessage,
-            _ => EntryKind::NoMessage,
+            _ => EntryKind::Uncounted,
         };
-        let ordinal = ordinal.saturating_sub(u64::from(kind != EntryKind::NoMessage));
+        let ordinal = ordinal.saturating_sub(u64::from(kind != EntryKind::Uncounted));
         Self { after: entry.seq.saturating_sub(1), ordinal, length: 1, kind }
     }
 
@@ -191,6 +192,6 @@ impl Stretch {
     /// The number of messages up to a sequence, or up to the nearer end if the sequence is outside.
     fn ordinal_near(&self, seq: u64) -> u64 {
         let entries = seq.min(self.end()).saturating_sub(self.after);
-        self.ordinal.saturating_add(if self.kind == EntryKind::NoMessage { 0 } else { entries })
+        self.ordinal.saturating_add(if self.kind == EntryKind::Uncounted { 0 } else { entries })
     }
 }
