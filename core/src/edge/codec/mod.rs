@@ -201,7 +201,7 @@ fn server_sent_event(out: &mut Vec<u8>, output: &Output<'_>, cluster: ClusterId)
     match *output {
         Output::Push(_, Push::Event(_, entry)) => write_id(entry.seq, entry.epoch, None),
         Output::Push(_, Push::EventAfter(_, entry, counted)) => {
-            write_id(entry.seq, entry.epoch, Some(counted))
+            write_id(entry.seq, entry.epoch, Some(counted));
         }
         Output::Push(_, Push::Summary(it, _)) => write_id(it.seq, it.epoch, Some(it.counted)),
         Output::Reply(.., Reply::Subscribed { head, next, counted, .. }) => {
