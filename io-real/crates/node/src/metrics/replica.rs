@@ -179,7 +179,12 @@ fn capacity(out: &mut Snapshot, shard: Label<'_>, replica: &Replica<Chat>) {
     out.add("storage_limit_bytes", help, labels, usage.blocks_max * block);
     out.add("erasures_pending", "Erased entries that are still in history.", labels, chat.pending_erasures());
     out.add("missed_rows_total", "Reads of rows that a bug left unfetched.", labels, chat.missed_rows());
-    out.add("unindexed_rooms", "Rooms that the author index lacks.", labels, chat.unindexed_rooms());
+    out.add(
+        "unindexed_rooms",
+        "Rooms that the author index lacks.",
+        labels,
+        u64::from(chat.unindexed_rooms()),
+    );
     let is_full = chat.forest().admits() != Admits::Anything;
     out.add("storage_full", "1 while the data file has no space for new messages.", labels, is_full);
     let now = tigerchat_runtime::clock::unix_time();
