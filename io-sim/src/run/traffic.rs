@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tigerchat_core::io::Transport;
 use tigerchat_core::shard::map::DIRECTORY;
+use tigerchat_core::types::Instant;
 use tigerchat_core::wire::frame::Command;
 
 use crate::faults::cluster::CREATED;
@@ -26,6 +27,8 @@ const SECOND: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     by_kind: BTreeMap<String, Sums>,
+    /// When each machine last sent to each other.
+    last_sent: BTreeMap<[Place; 2], Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -37,19 +40,17 @@ struct Sums {
 }
 
 impl Traffic {
-    pub(crate) fn add(&mut self, kind: &str, hosts: [Place; 2], bytes: usize) {
-        for row in [kind, "all"] {
-            let sums = self.by_kind.entry(row.to_owned()).or_default();
-            sums.frames += 1;
-            sums.bytes += bytes as u64;
-            for host in hosts {
-                *sums.by_host.entry(host).or_default() += 1;
-            }
+    fn add(&mut self, kind: &str, hosts: [Place; 2], bytes: usize) {
+        let sums = self.by_kind.entry(kind.to_owned()).or_default();
+        sums.frames += 1;
+        sums.bytes += bytes as u64;
+        for host in hosts {
+            *sums.by_host.entry(host).or_default() += 1;
         }
     }
 
     fn table(&self, title: &str) -> String {
-        let heading = format!("{title:<32} {:>10} {:>10} {:>16}", "frames/s", "bytes/s", "busiest machine");
+        let heading = format!("{title:<32} {:>10} {:>10} {:>16}", "count/s", "bytes/s", "busiest machine");
         let rows = self.by_kind.iter().map(|(kind, sums)| {
             let busiest = sums.by_host.values().copied().max().unwrap_or(0);
             let [frames, bytes, busiest] = [sums.frames, sums.bytes, busiest].map(|sum| sum / WINDOW_S);
@@ -63,9 +64,15 @@ impl World<'_> {
     pub(crate) fn count_frame(&mut self, from: Place, to: Place, command: Command, frame: &[u8]) {
         let Some(traffic) = &mut self.traffic else { return };
         let hosts = [from, to].map(|place| self.processes[place].host);
-        if hosts[0] != hosts[1] {
-            let owner = if is_for_agent(self.config.cluster, frame) { "node" } else { "shard" };
-            traffic.add(&format!("{owner}: {command:?}"), hosts, frame.len());
+        if hosts[0] == hosts[1] {
+            return;
+        }
+
+        let owner = if is_for_agent(self.config.cluster, frame) { "node" } else { "shard" };
+        traffic.add(&format!("{owner}: {command:?}"), hosts, frame.len());
+        traffic.add("all frames", hosts, frame.len());
+        if traffic.last_sent.insert(hosts, self.now) != Some(self.now) {
+            traffic.add("batches", hosts, 0);
         }
     }
 
