@@ -2,6 +2,7 @@
 //! about replication.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use crate::store::forest::Forest;
 use crate::store::grid::block::BlockRef;
@@ -110,6 +111,23 @@ pub trait Machine {
     /// For a full grid, whether empty ops that advance the clock to `time` would free space. This
     /// is only a hint.
     fn makes_room(&self, time: u64) -> bool;
+
+    /// The room slots from `from` on that one step of a pass of at most `steps` steps checks for expired messages. The
+    /// last slice ends at `u32::MAX`.
+    #[doc(hidden)]
+    fn expiry_slice(&self, _from: u32, _steps: u32) -> Range<u32> {
+        0..u32::MAX
+    }
+
+    /// Like [`Self::has_expired`], for some room slots.
+    #[doc(hidden)]
+    fn has_expired_in(&self, _slots: Range<u32>, time: u64) -> bool {
+        self.has_expired(time)
+    }
+
+    /// Like [`Self::expire`], for some room slots.
+    #[doc(hidden)]
+    fn expire_in(&mut self, _slots: Range<u32>) {}
 
     /// The bytes of memory that growth has added to full tables.
     fn grown_memory(&self) -> u64 {

@@ -52,6 +52,7 @@ mod time_reset;
 
 use alloc::vec::Vec;
 use core::fmt;
+use core::ops::Range;
 
 use self::state::{Done, NEVER_FULL, Refusal, SECOND, Turn};
 pub(crate) use self::tables::PACKING;
@@ -280,7 +281,21 @@ impl Machine for Chat {
 
     fn expire(&mut self) {
         if self.has_rows() {
-            self.cut_off_all();
+            self.cut_off_slots(0..u32::MAX);
+        }
+    }
+
+    fn expiry_slice(&self, from: u32, steps: u32) -> Range<u32> {
+        self.next_slice(from, steps)
+    }
+
+    fn has_expired_in(&self, slots: Range<u32>, time: u64) -> bool {
+        self.retention.is_any() && self.has_uncut(slots, time)
+    }
+
+    fn expire_in(&mut self, slots: Range<u32>) {
+        if self.rules().sliced_expiry {
+            self.cut_off_slots(slots);
         }
     }
 

@@ -109,6 +109,8 @@ pub(crate) struct Rules {
     pub(crate) packed_rooms: bool,
     /// An entry may have a weight, which brings the next checkpoint nearer.
     pub(crate) weighted_entries: bool,
+    /// An entry can cut the expired messages of a range of rooms. Before, it cuts those of all.
+    pub(crate) sliced_expiry: bool,
     /// The indexes of new runs say which sectors of a block hold a key.
     pub(crate) sector_maps: bool,
     /// Rows record the rooms in which each user has written, and a backfill adds those of earlier history.
@@ -172,6 +174,7 @@ impl Rules {
             remembers_refused_replies: release >= 4,
             packed_rooms: release >= 4,
             weighted_entries: release >= 4,
+            sliced_expiry: release >= 4,
             sector_maps: release >= 4,
             indexes_authors: release >= 4,
             marks_erased_entries: release >= 4,

@@ -95,6 +95,38 @@ fn messages_expire_and_are_purged_without_any_request() {
 }
 
 #[test]
+fn many_rooms_are_cut_in_slices_and_purged_in_time() {
+    const ROOMS: u32 = 12;
+    let harness = &mut purging(Limits { room_age_s: 4, ..Limits::tiny() }, Releases::OURS.newest);
+    // Replica 1 treats a few rooms as a large shard treats many.
+    while let Some(other) = harness.cluster.primary().filter(|primary| *primary != 1) {
+        harness.cluster.crash(other);
+        harness.pass(2_000);
+        harness.cluster.start(other);
+        harness.pass(2_000);
+    }
+
+    let mut ada = harness.user(0, "ada");
+    for room in (0..ROOMS).map(|number| format!("r{number}")) {
+        ada.ok(harness, "room_open", json!({"room": room}));
+        ada.send(harness, &room, SECRET);
+    }
+
+    let mut cut = 0;
+    for _ in 0..600 {
+        harness.pass(10);
+        let forest = harness.cluster.replica(1).machine().forest();
+        let before = std::mem::replace(&mut cut, (0..ROOMS).filter(|room| forest.first(*room) > 1).count());
+        assert!(cut - before <= 4 + 2, "an entry cuts one slice, and the two rooms of the hand");
+    }
+    assert_eq!(cut, ROOMS as usize);
+
+    harness.pass(TIME_MS);
+    assert_eq!(holders(harness, SECRET), 0);
+    assert_idle(harness);
+}
+
+#[test]
 fn restarts_of_all_replicas_do_not_renew_the_time() {
     let harness = &mut harness();
     let (mut ada, seq) = old_secret(harness);

@@ -12,6 +12,8 @@ mod age;
 pub(super) mod holds;
 mod trimming;
 
+use core::ops::Range;
+
 use super::ids::{MessageId, Position, RoomId};
 use super::tables::{self, number};
 use super::{Chat, Done, SECOND, Turn};
@@ -22,6 +24,9 @@ use crate::wire::retention::{Policy, Retain, Retained};
 
 /// Rooms that the hand visits per command.
 const SWEEP_STEPS: u32 = 2;
+/// The bounds on the usual length of a slice of rooms. Only the small indexes of tests lead to the lower one.
+const SLICE_MIN: u32 = 4;
+const SLICE_MAX: u32 = 1 << 15;
 
 fn seconds(time: u64) -> u32 {
     u32::try_from(time / SECOND).unwrap_or(u32::MAX - 1)
@@ -40,9 +45,25 @@ impl Chat {
 
     /// Whether any room would have messages to cut once the shard clock reaches `time` (Unix nanoseconds).
     pub(super) fn has_expired_messages(&self, time: u64) -> bool {
+        self.retention.needs_sweep() && self.has_uncut(0..u32::MAX, time)
+    }
+
+    /// See [`crate::machine::Machine::expiry_slice`].
+    pub(super) fn next_slice(&self, from: u32, steps: u32) -> Range<u32> {
+        if !self.rules().sliced_expiry || !self.retention.is_any() {
+            return 0..u32::MAX;
+        }
+
+        let usual = self.forest.pages().packing().dense_rooms.clamp(SLICE_MIN, SLICE_MAX);
+        let end = from + usual.max(self.rooms.len().div_ceil(steps.max(1)));
+        if end < self.rooms.len() { from..end } else { from..u32::MAX }
+    }
+
+    /// Whether a room in these slots would have messages to cut at `time`.
+    pub(super) fn has_uncut(&self, slots: Range<u32>, time: u64) -> bool {
         let clock = self.retention.clock.max(seconds(time));
         let is_behind = |id: RoomId| self.forest.first(number(&self.forest, id)) < self.first_at(id, clock);
-        self.retention.needs_sweep() && self.rooms.ids().any(is_behind)
+        self.rooms.ids_in(slots).any(is_behind)
     }
 
     pub(super) fn first_at(&self, id: RoomId, clock: u32) -> u64 {
@@ -175,11 +196,11 @@ impl Chat {
         Ok(turn.outcome())
     }
 
-    /// Advances the clock to the current entry, and cuts every room.
-    pub(super) fn cut_off_all(&mut self) {
+    /// Advances the clock to the current entry, and cuts the rooms in these slots.
+    pub(super) fn cut_off_slots(&mut self, slots: Range<u32>) {
         self.advance_retention(self.reset_time.unwrap_or(self.timestamp));
         if self.retention.is_any() {
-            self.rooms.ids().for_each(|id| self.cut_off(id));
+            self.rooms.ids_in(slots).for_each(|id| self.cut_off(id));
         }
     }
 

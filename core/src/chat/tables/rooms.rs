@@ -5,6 +5,7 @@
 //! A shard has many rooms and most are idle, so a room's state has no copy in memory.
 
 use alloc::collections::BTreeSet;
+use core::ops::Range;
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros as _, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -72,6 +73,11 @@ impl Rooms {
     /// All slots that have ever been used, including those of deleted rooms.
     pub(crate) fn ids(&self) -> impl Iterator<Item = RoomId> + use<> {
         (0..self.len).map(RoomId)
+    }
+
+    /// The slots of a range that have ever been used.
+    pub(crate) fn ids_in(&self, slots: Range<u32>) -> impl Iterator<Item = RoomId> + use<> {
+        (slots.start..slots.end.min(self.len)).map(RoomId)
     }
 
     /// Whether a slot has ever been used.

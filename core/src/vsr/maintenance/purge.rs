@@ -6,6 +6,7 @@
 //! A replica that has restarted or had a state transfer cannot tell whether it took part in the last purge. It asks for
 //! another in its pings.
 
+use core::ops::Range;
 use core::time::Duration;
 
 use crate::machine::Machine;
@@ -15,13 +16,27 @@ use crate::vsr::replica::Replica;
 
 /// Removals wait for one part in this many of the configured time, so that one purge serves many.
 const WAIT_SHARE: u32 = 3;
-/// How often in that time the primary looks for expired messages. Each check scans all rooms.
+/// How often in that time the primary looks for expired messages. Each check is a pass over all rooms.
 const CHECKS: u32 = 16;
 /// What replaces the configured time while a split waits.
 const HURRIED: Duration = Duration::from_secs(3);
 /// The session field of a no-op entry that cuts expired messages, and of one that also requests a purge.
 const EXPIRE: u64 = 1;
 const PURGE: u64 = 2;
+/// The lowest byte of those orders for a slice of the room slots. Its start and end follow, in [`SLOT_BITS`] each.
+const EXPIRE_SLICE: u8 = 4;
+const PURGE_SLICE: u8 = 5;
+const SLOT_BITS: u32 = 28;
+const SLOT_MAX: u32 = (1 << SLOT_BITS) - 1;
+
+fn slice_order(kind: u8, slots: &Range<u32>) -> u64 {
+    (u64::from(slots.end.min(SLOT_MAX)) << SLOT_BITS | u64::from(slots.start)) << u8::BITS | u64::from(kind)
+}
+
+fn slice_of(order: u64) -> Range<u32> {
+    let bounds = order >> u8::BITS;
+    (bounds as u32 & SLOT_MAX)..(bounds >> SLOT_BITS) as u32
+}
 
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Purging {
@@ -30,6 +45,8 @@ pub(in crate::vsr) struct Purging {
     /// The op of the latest purge that is known to have reached all of this file.
     confirmed: u64,
     next_check: Instant,
+    /// Primary: the room slot at which the current check continues, or zero between checks.
+    next_slot: u32,
     /// A split waits until every replica has had a purge that covers this op.
     awaited: Option<u64>,
     /// Primary: a peer has asked for a purge.
@@ -66,6 +83,7 @@ impl<M: Machine> Replica<M> {
         let purging = &mut self.checkpointing.purging;
         if core::mem::replace(&mut purging.awaited, op) != op {
             purging.next_check = self.now.mono;
+            purging.next_slot = 0;
         }
         op.is_some_and(|op| purging.confirmed >= op)
     }
@@ -89,6 +107,7 @@ impl<M: Machine> Replica<M> {
             self.reclaim_space();
         } else {
             self.checkpointing.purging.is_asked = false;
+            self.checkpointing.purging.next_slot = 0;
         }
     }
 
@@ -99,16 +118,40 @@ impl<M: Machine> Replica<M> {
         let (time, purging) =
             (awaited.map_or(self.protocol_timeouts.purge, |_| HURRIED), &mut self.checkpointing.purging);
         let is_queued = |pending: &Pending| matches!(pending, Pending::Maintain { .. });
-        if time.is_zero() || self.now.mono < purging.next_check || self.pipeline.queued().any(is_queued) {
+        let is_early = purging.next_slot == 0 && self.now.mono < purging.next_check;
+        if time.is_zero() || is_early || self.pipeline.queued().any(is_queued) {
             return;
         }
-        purging.next_check = self.now.mono.after(time / CHECKS);
+        if purging.next_slot == 0 {
+            purging.next_check = self.now.mono.after(time / CHECKS);
+        }
+
         let is_due =
             is_awaited || purging.is_asked || self.unpurged_for().is_some_and(|age| self.has_waited(age));
-        if is_due && !is_purging {
-            self.enqueue(Pending::Maintain { order: PURGE });
-        } else if self.machine.has_expired(self.now.wall.0.max(self.shard_time())) {
-            self.enqueue(Pending::Maintain { order: EXPIRE });
+        if let Some(order) = self.check_next_slice(is_due && !is_purging) {
+            self.enqueue(Pending::Maintain { order });
+        }
+    }
+
+    /// Takes one step of a check, and returns the order that it needs. Only the last step requests a purge, which
+    /// therefore covers all that had expired when the check began.
+    fn check_next_slice(&mut self, wants_purge: bool) -> Option<u64> {
+        // The time for purges is a guarantee, so a short one makes the slices longer.
+        let ping = self.timeouts.ping.max(self.protocol_timeouts.idle_heartbeat);
+        let steps = (self.protocol_timeouts.purge / CHECKS).as_millis() / ping.as_millis().max(1);
+        let next_slot = &mut self.checkpointing.purging.next_slot;
+        let slots = self.machine.expiry_slice(*next_slot, u32::try_from(steps).unwrap_or(u32::MAX));
+        let is_last = slots.end == u32::MAX;
+        *next_slot = if is_last { 0 } else { slots.end };
+
+        let time = self.now.wall.0.max(self.shard_time());
+        if is_last && slots.start == 0 {
+            if wants_purge { Some(PURGE) } else { self.machine.has_expired(time).then_some(EXPIRE) }
+        } else if is_last && wants_purge {
+            Some(slice_order(PURGE_SLICE, &slots))
+        } else {
+            let order = slice_order(EXPIRE_SLICE, &slots);
+            self.machine.has_expired_in(slots, time).then_some(order)
         }
     }
 
@@ -117,8 +160,11 @@ impl<M: Machine> Replica<M> {
         self.execute_edge_limit(order);
         if matches!(order, EXPIRE | PURGE) {
             self.machine.expire();
+        } else if matches!(order as u8, EXPIRE_SLICE | PURGE_SLICE) {
+            self.machine.expire_in(slice_of(order));
         }
-        if order == PURGE {
+
+        if order == PURGE || order as u8 == PURGE_SLICE {
             self.machine.forest_mut().request_purge(self.config.layout.wal_slots);
             // A short purge may begin and end between two pings.
             (self.checkpointing.purging.needed_since, self.checkpointing.purging.is_asked) = (None, false);
