@@ -166,6 +166,7 @@ mod tests {
             known: vec![reachable; 3],
             release: 1,
             cleared: 0,
+            edges: None,
             by: ReplicaId(by),
             primary: ReplicaId(primary),
             is_primary,
