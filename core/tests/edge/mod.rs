@@ -1,9 +1,9 @@
 //! Tests of the edge against a cluster.
 
-mod bursts;
 mod control;
 mod drain;
 mod fairness;
+mod fanout;
 mod feed;
 mod filter;
 mod idle;
@@ -20,7 +20,6 @@ mod resend;
 mod shard_unavailable;
 pub(crate) mod shards;
 mod signals;
-mod slices;
 mod streams;
 mod timeouts;
 mod tokens;

@@ -9,6 +9,10 @@ use crate::support::users::{User, column_of, number};
 /// Adds this many entries to `team`, by setting and removing a reaction.
 pub(super) fn react_often(harness: &mut Harness, user: &mut User, seq: u64, count: usize) {
     for nth in 0..count {
+        // A user has a limited number of idempotency keys with one time.
+        if nth % 16 == 0 {
+            harness.pass(1);
+        }
         user.ok(harness, "react", json!({"room": "team", "seq": seq, "emoji": "x", "remove": nth % 2 == 1}));
     }
 }

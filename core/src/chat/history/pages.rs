@@ -384,10 +384,7 @@ impl Timeline {
 
             if chat.may_have(self.room, HAS_THREADS) {
                 step = step.min(COVERED_MAX);
-                let low = if direction == Direction::Up { from } else { from.saturating_sub(step.into()) };
-                threads = budget.rows(|source| {
-                    chat.summaries(source, self.room, Position(low), Position(low + u64::from(step)))
-                })?;
+                threads = self.threads_in(chat, Leg { from, limit: step, ..leg }, budget)?;
             }
 
             let entries = reader::Page::new(self.number(chat), from, direction, step, self.first, until - 1);
@@ -434,6 +431,18 @@ impl Timeline {
             page.put_covered(&last);
         }
         Ok(u64::from(count) + skipped)
+    }
+
+    /// The summaries of the entries that a leg of a room may read.
+    fn threads_in(
+        &self,
+        chat: &Chat,
+        leg: Leg,
+        budget: &mut BlockBudget<'_>,
+    ) -> Result<Vec<(Position, Summary)>, Unanswered> {
+        let length = u64::from(leg.limit);
+        let low = if leg.direction == Direction::Up { leg.from } else { leg.from.saturating_sub(length) };
+        budget.rows(|source| chat.summaries(source, self.room, Position(low), Position(low + length)))
     }
 
     /// The room sequences of the replies on a page of a thread.

@@ -31,7 +31,7 @@ impl Hall {
         let mut members = Vec::new();
         for number in 0..MEMBERS {
             let name = format!("user{number}");
-            ada.ok(&mut harness, "member_add", json!({"room": "hall", "user": name}));
+            ada.ok(&mut harness, "member_set", json!({"room": "hall", "user": name, "role": "member"}));
             let mut member = harness.user(1, &name);
             member.ok(&mut harness, "subscribe", json!({"room": "hall", "markers": true}));
             members.push(member);

@@ -1,0 +1,4 @@
+//! Tests of the delivery of live output to many subscribers.
+
+mod bursts;
+mod slices;
