@@ -9,7 +9,6 @@ use core::time::Duration;
 use litemap::LiteMap;
 
 use super::{NodeClock, Standing, is_close, origin_of};
-use crate::link::Upkeep;
 use crate::order;
 use crate::types::{Address, ClusterId, Instant, Now, ReplicaId, ShardId, UnixNanos};
 use crate::wire::frame::{Command, Frame, FrameHeader};
@@ -17,7 +16,7 @@ use crate::wire::frame::{Command, Frame, FrameHeader};
 /// The interval of questions with an agreed time, and without one.
 const SLOW: Duration = Duration::from_secs(1);
 const FAST: Duration = Duration::from_millis(100);
-/// With more nodes to ask than this, an agreed time is compared only when resting sessions are renewed.
+/// With more nodes to ask than this, an agreed time is compared half as often, when resting sessions are renewed.
 const FEW_REFERENCES: usize = 4;
 /// The longest round trip that gives a sample, and how long a node waits for the answers after the first.
 const ANSWERS: Duration = Duration::from_secs(1);
@@ -88,7 +87,7 @@ impl NodeClock {
             return self.comparison.due <= self.mono;
         };
 
-        let period = if self.comparison.samples.len() > FEW_REFERENCES { Upkeep::CYCLE } else { SLOW };
+        let period = if self.comparison.samples.len() > FEW_REFERENCES { SLOW * 2 } else { SLOW };
         let period_end = now.next_multiple(period);
         core::mem::replace(&mut self.comparison.period_end, period_end) != period_end
     }

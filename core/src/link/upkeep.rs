@@ -6,9 +6,8 @@ use core::time::Duration;
 
 use crate::shard::map::NODES;
 use crate::types::Instant;
-use crate::vsr::view::clock::NOT_A_TIME_PROBE;
 use crate::wire::flags::{follow, ping, ping_client, pong_client};
-use crate::wire::frame::{Command, FrameHeader};
+use crate::wire::frame::{Command, FrameHeader, NOT_A_TIME_PROBE};
 
 /// Long enough for each loop of a node to take a turn, and far below any timeout.
 const DELAY: Duration = Duration::from_millis(2);

@@ -14,7 +14,7 @@ use crate::machine::Machine;
 use crate::shard::membership::{ByMember, Members};
 use crate::types::{Instant, Now, ReplicaId};
 use crate::vsr::replica::Replica;
-use crate::wire::frame::Frame;
+use crate::wire::frame::{Frame, NOT_A_TIME_PROBE};
 
 /// Clocks agree if they differ by less than twice this, in nanoseconds.
 const TOLERANCE: i64 = 250_000_000;
@@ -24,8 +24,6 @@ const SAMPLE_LIFETIME: Duration = Duration::from_secs(10);
 const DRIFT: i64 = 1_000_000;
 /// Low bits of a ping's nonce that hold its send time. The bits above hold part of the incarnation.
 const MONO_BITS: u32 = 48;
-/// Set in the nonce of a ping that does not ask for the time.
-pub(crate) const NOT_A_TIME_PROBE: u128 = 1 << 127;
 
 /// A closed interval of clock offsets: how far a wall clock is ahead of our monotonic clock, in
 /// nanoseconds.
