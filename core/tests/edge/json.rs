@@ -30,7 +30,7 @@ fn a_mistake_is_answered_under_its_id_and_names_the_member() {
         (r#""history":{"room":"general","consistency":1}"#, "consistency"),
         (r#""subscribe":{"room":"general","since":"3"}"#, "since"),
         (r#""subscribe":{"room":"general","since":{}}"#, "seq"),
-        (r#""subscribe":{"room":"general","presence":"none"}"#, "presence"),
+        (r#""subscribe":{"room":"general","presence":"all"}"#, "presence"),
         (r#""erase":{"room":"general"}"#, "seq"),
         (r#""connect":{"token":5}"#, "token"),
         (r#""publish":{"room":"general","body":1,"key":5}"#, "key"),

@@ -1,4 +1,4 @@
-//! The `model` checker (I28, I53, I54, I66, I67, I68, I95, I96, I101): every reply, refusal and push is one that the reference model
+//! The `model` checker (I28, I53, I54, I66, I67, I68, I95, I96, I101, I126): every reply, refusal and push is one that the reference model
 //! allows. The model judges during the run, because its workload chooses calls by the model's state.
 
 use io_sim::observe::history::Violation;

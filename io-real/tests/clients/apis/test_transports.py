@@ -11,7 +11,7 @@ import pytest
 from clients import ADA
 from measure import resident_kib
 from servers import NO_RATE_LIMITS, PATIENCE, wait_until
-from transports import LOST, PUBLISHERS, SUBSCRIBERS, Grpc, Quic, Refused, Rest
+from transports import LOST, PUBLISHERS, SUBSCRIBERS, Grpc, Json, Quic, Refused, Rest
 
 HTTP3 = {"http.http3": "true", **NO_RATE_LIMITS}
 TEMPORARY = {11004, 12001, 12002, 12003, 12004, 12006}
@@ -148,3 +148,27 @@ def test_http3_is_announced_and_refuses_endless_frames(serve):
     assert connection.stopped[stream] == 0x107, "H3_EXCESSIVE_LOAD"
     assert resident_kib(node) - before < 32 * 1024
     assert client("GET", "/me") == me
+
+
+def test_streams_with_counts_resume_between_a_reaction_and_its_totals(serve):
+    node = serve(NO_RATE_LIMITS)
+    with contextlib.closing(Json(node, node.tokens["ada"])) as ada:
+        ada.call("room_open", room="hall")
+        ada.call("react", room="hall", seq=ada.publish("hall", "first", "a"), emoji="+1")
+        ada.publish("hall", "second", "b")
+
+    path = "/rooms/hall/events?since=1&presence=none&reactions=counts"
+    with contextlib.closing(Rest(node, node.tokens["bob"])) as bob:
+        entry = next(event for event in bob.events(path) if "data" in event and "event" not in event)
+    assert json.loads(entry["data"])["body"] == "second"
+
+    with contextlib.closing(Rest(node, node.tokens["bob"])) as bob:
+        events = (event for event in bob.events(path, **{"Last-Event-ID": entry["id"]}) if "data" in event)
+        resumed = list(itertools.islice(events, 4))
+    assert [event.get("event") for event in resumed] == ["connect", "subscribe", "live", "summary"]
+    assert json.loads(resumed[-1]["data"])["messages"][0]["reactions"] == [{"emoji": "+1", "count": 1}]
+
+    with contextlib.closing(Grpc(node, node.tokens["bob"])) as bob:
+        frames = bob.frames(room="hall", since={"seq": 3}, counted=1, presence="none", reactions="counts")
+        summary = next(frame.push.summary for frame in frames if frame.push.summary.messages)
+    assert (summary.counted, summary.messages[0].reactions[0].count) == (3, 1)
