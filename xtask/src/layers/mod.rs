@@ -73,6 +73,7 @@ const CLIENT: Order = &[
     &["chain", "context", "roster"],
     &["conditions", "config", "lineage", "output"],
     &["frames"],
+    &["summary"],
     &["entry", "failure"],
     &["json"],
 ];
