@@ -4,9 +4,10 @@ use serde_json::json;
 
 use super::{harness, harness_of_release_with, restart_from_checkpoint, team};
 use crate::support::cluster::Cluster;
-use crate::support::gateway::Harness;
+use crate::support::gateway::{Harness, limits};
 use crate::support::users::column_of;
 use tigerchat_core::chat::Limits;
+use tigerchat_core::edge::EdgeLimits;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::rooms::{Action, Capacity, Context, Quotas, RoomCommand};
@@ -109,10 +110,14 @@ fn a_user_and_a_tenant_fill_only_their_share() {
 fn entries_that_write_many_rows_end_an_interval_early() {
     const SLOTS: u32 = 128;
     let mut harness = Harness::on(Cluster::with_slots(3, SLOTS).upgraded());
-    let mut ada = harness.user(0, "ada");
-    let members = Vec::from_iter((0..90).map(|number| format!("u{number}")));
-    for number in 0..12 {
-        harness.pass(1_000);
+    // The entry's body lists the members, as far as the edge's limit allows.
+    harness.add_edge_with(503, EdgeLimits { body: Limits::tiny().body_max, ..limits() });
+    harness.pass(500);
+
+    let mut ada = harness.user(2, "ada");
+    let members = Vec::from_iter((0..50).map(|number| format!("u{number}")));
+    for number in 0..18 {
+        harness.pass(100);
         ada.ok(&mut harness, "room_create", json!({"room": format!("r{number}"), "members": members}));
     }
     for _ in 0..40 {
