@@ -146,10 +146,11 @@ pub struct FrameHeader {
 
 /// Bytes of a frame header.
 pub const FRAME_HEADER: usize = 256;
-/// Set in the nonce of a ping that does not ask for the time.
-pub(crate) const NOT_A_TIME_PROBE: u128 = 1 << 127;
 const _: () = assert!(size_of::<FrameHeader>() == FRAME_HEADER);
 const SIGNED: core::ops::Range<usize> = 32..192;
+
+/// Set in the nonce of a ping that does not ask for the time.
+pub(crate) const NOT_A_TIME_PROBE: u128 = 1 << 127;
 
 /// The format version of frames.
 pub const FRAME_VERSION: u8 = 1;
