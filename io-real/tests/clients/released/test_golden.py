@@ -85,21 +85,17 @@ def test_earlier_history_is_indexed_by_author(tmp_path: Path) -> None:
         site.await_newest_release(1)
         wait_until("the index is complete", lambda: site["a"].metric("unindexed_rooms") == 0)
 
-        def messages_of_ada() -> set[str]:
-            page = call("history", room="team", limit=100, consistency="linearizable")
-            own = [it for it in page["messages"] if it["author"] == "ada" and it["kind"] == "message"]
-            return {it["seq"] for it in own if not it.get("erased")}
+        # No membership names the room of reports, so only the backfill can have found it.
+        [report] = call("user_export", user="cy")["entries"]
+        assert report["room"] == "@reports"
+        assert "spam" in str(call.bodies("@reports"))
+        assert "edited" in call.bodies("team")
 
-        exported = []
-        page = {"more": True, "cursor": None}
-        while page["more"]:
-            page = call("user_export", user="ada", after=page["cursor"])
-            exported += page["entries"]
-        assert set() < messages_of_ada() <= {it["event"]["seq"] for it in exported if it["room"] == "team"}
-
-        call("user_delete", user="ada", erase=True)
-        call.await_deletion("ada")
-        assert not messages_of_ada()
+        for user in ("cy", "ada"):
+            call("user_delete", user=user, erase=True)
+            call.await_deletion(user)
+        assert "spam" not in str(call.bodies("@reports"))
+        assert "edited" not in call.bodies("team")
 
 
 def test_a_cursor_of_the_change_stream_continues(tmp_path: Path) -> None:
