@@ -113,10 +113,15 @@ impl Founded {
 
     /// What the balancer does once all replicas serve.
     fn steps(&self) -> Vec<String> {
+        self.steps_while_starting(&[])
+    }
+
+    /// What the balancer does while no node reports a replica of these shards yet.
+    fn steps_while_starting(&self, starting: &[ShardId]) -> Vec<String> {
         let mut observed = Observed::default();
         let leader = |shard| if shard == FIRST_SHARD { self.first_leader } else { ReplicaId(0) };
         for node in self.directory.nodes.keys() {
-            let hosted = self.directory.replicas_on(*node);
+            let hosted = self.directory.replicas_on(*node).filter(|(shard, _)| !starting.contains(&shard.id));
             let replicas =
                 hosted.map(|(shard, placed)| report(shard.id, placed.id, leader(shard.id))).collect();
             let report = NodeReport { memory_mib: u64::MAX, replicas, ..NodeReport::default() };
@@ -153,6 +158,15 @@ fn only_a_replica_of_the_first_shard_moves_if_its_nodes_miss_the_largest_zone() 
     let nodes = ["a", "b", "c", "d", "d"].map(|zone| Node { zone, ..NODE });
     let steps = found(&nodes, 10, ReplicaId(0)).steps();
     assert!(steps.len() == 1 && steps[0].starts_with("move the replica of shard 1 "), "{steps:?}");
+}
+
+#[test]
+fn no_leader_moves_to_a_node_whose_own_shards_are_still_starting() {
+    let founded = found(&[NODE; 6], 12, ReplicaId(0));
+    let slow = founded.directory.data_shards().filter(|shard| shard.replicas[0].node == NodeId(5));
+    let starting = Vec::from_iter(slow.map(|shard| shard.id));
+    assert_eq!(starting.len(), 2);
+    assert_eq!(founded.steps_while_starting(&starting), [""; 0]);
 }
 
 #[test]

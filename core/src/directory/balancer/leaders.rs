@@ -19,7 +19,7 @@ const REST_PAUSES: u32 = 30;
 /// Such a move must take a fifth of the busiest node's load off it, and at least this many commands per second.
 const GAIN_MIN: u64 = 500;
 
-/// A shard that has a leader, and the transfers that it could make.
+/// A shard that has a leader or is about to get its first, and the transfers that it could make.
 struct Led {
     node: NodeId,
     load: u64,
@@ -32,7 +32,12 @@ impl Balancer<'_> {
         let (mut led, mut misplaced, mut barred) = (Vec::new(), Vec::new(), Vec::new());
         let rest = self.directory.settings.step_pause.saturating_mul(REST_PAUSES);
         for shard in self.directory.shards.values() {
-            let Some((node, report)) = self.observed.leader(shard) else { continue };
+            let Some((node, report)) = self.observed.leader(shard) else {
+                // New shards start one after another. Without the later ones, even leaders would seem uneven.
+                let starting = |node| Led { node, load: 0, is_rested: false, options: Vec::new() };
+                led.extend(self.first_leader(shard).map(starting));
+                continue;
+            };
             let (options, cause) = self.options(shard);
             misplaced.extend(cause.map(|cause| (options.clone(), cause)));
             if shard.id != DIRECTORY {
@@ -60,6 +65,13 @@ impl Balancer<'_> {
             reason: self.explain(&transfers, &cause),
             action: Action::Transfer(transfers),
         })
+    }
+
+    /// The node that is about to lead a data shard which has not left its first view.
+    fn first_leader(&self, shard: &ShardEntry) -> Option<NodeId> {
+        let first = shard.replica(ReplicaId(0)).filter(|_| shard.id != DIRECTORY)?;
+        let mut reports = shard.replicas.iter().filter_map(|placed| self.observed.replica(shard.id, placed));
+        (self.is_wanted(first.node) && reports.all(|report| report.view == 0)).then_some(first.node)
     }
 
     fn explain(&self, transfers: &[Transfer], cause: &str) -> String {
