@@ -204,7 +204,8 @@ impl Setup {
             replication_quorum: 2,
             edges: self.edges().iter().filter(|place| !self.standby().contains(place)).count() as u8,
             sessions: 24,
-            session_lease: ms(2_000),
+            // Sessions rest only with the longer lease, which is the default.
+            session_lease: ms(*Random::new(self.seed, "session lease", 0).pick(&[2_000, 5_000])),
             ping: ms(300),
             // The residents' checkers expect every message to stay.
             spare_blocks: 0,
