@@ -348,7 +348,10 @@ impl Setup {
         first: Option<ReplicaId>,
     ) -> AgentConfig {
         let listed = (0..self.nodes.len()).filter(|other| !self.is_late(*other) || *other == place);
-        let limits = Limits { keys: 256, ..Limits::tiny() };
+        let mut limits = Limits { keys: 256, ..Limits::tiny() };
+        if self.nodes.len() >= usize::from(super::large::EDGES_MIN) {
+            limits.body_max = Limits::default().body_max;
+        }
         let directory = ShardConfig { sessions: 4, limits, ..shard.clone() };
         AgentConfig {
             cluster: shard.cluster,

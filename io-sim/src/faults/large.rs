@@ -15,7 +15,7 @@ use super::{Drawn, Plan, Shape, Work};
 use crate::world::random::ALWAYS;
 
 /// No other run has this many edges.
-const EDGES_MIN: u8 = 20;
+pub(super) const EDGES_MIN: u8 = 20;
 /// The most edges of an ordinary run with one shard.
 const ORDINARY_EDGES: u64 = 3;
 const ROOM_EDGES: u8 = 200;
@@ -25,7 +25,8 @@ pub(super) const SHARDS: RangeInclusive<u8> = 2..=200;
 pub(crate) const RAISED_LIMIT: u16 = 256;
 /// The size of the presence table.
 pub(crate) const PRESENT: u32 = 1_024;
-/// The sectors of production's smallest entries and blocks. Smaller blocks would not allow the raised limit.
+/// The sectors of production's smallest entries and blocks. Smaller ones allow neither the raised limit, nor the
+/// directory's entry for so many shards.
 const SECTORS: u32 = 16;
 const FAULT_TIME: Duration = Duration::from_secs(6);
 
@@ -58,14 +59,7 @@ impl Drawn {
 }
 
 pub(super) fn fit_room(mut drawn: Drawn) -> Drawn {
-    drawn.shape = Shape {
-        replicas: 3,
-        replication_quorum: 2,
-        edges: ROOM_EDGES,
-        slot_sectors: SECTORS,
-        block_sectors: SECTORS,
-        ..drawn.shape
-    };
+    drawn.shape = Shape { replicas: 3, replication_quorum: 2, edges: ROOM_EDGES, ..drawn.shape };
     drawn.faulty_for = FAULT_TIME;
     fit(&mut drawn, USUAL_EDGES);
     drawn
@@ -84,6 +78,8 @@ pub(super) fn fit(drawn: &mut Drawn, sessions: u16) {
         pipeline: 8,
         window: 8,
         wal_slots: 64,
+        slot_sectors: SECTORS,
+        block_sectors: SECTORS,
         spare_blocks: 0,
         room_messages: 0,
         room_age_s: 0,

@@ -1,5 +1,6 @@
 //! The operator who raises the limit on edges during the faults, and the reports of each replica's limit.
 
+use std::fmt;
 use std::time::Duration;
 
 use tigerchat_core::shard::map::DIRECTORY;
@@ -41,6 +42,17 @@ pub struct LimitReport {
     pub is_member: bool,
     pub entry: EntryStamp,
     pub limit: u16,
+}
+
+impl fmt::Display for LimitReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { history, replica, entry, limit, .. } = self;
+        write!(
+            f,
+            "replica {} of shard {} allows {limit} edges at op {}",
+            replica.0, history.shard.0, entry.op
+        )
+    }
 }
 
 /// The identity of an entry in its shard. Unlike its digest, it survives a restore.

@@ -262,6 +262,29 @@ impl fmt::Display for ModelEvent {
     }
 }
 
+impl ClientEvent {
+    fn fmt_presence(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::PresenceRequested { user, call, room } => {
+                write!(f, "user {} requests the users of {room}: call {}", user.0, call.0)
+            }
+            Self::PresenceListed { user, call, room, names, more, .. } => {
+                let more = if *more { " and more" } else { "" };
+                write!(f, "user {}: call {} lists {names:?}{more} in {room}", user.0, call.0)
+            }
+            Self::PresencePushed { user, room, name, present } => {
+                let verb = if *present { "entered" } else { "left" };
+                write!(f, "user {} is notified that {name} {verb} {room}", user.0)
+            }
+            Self::PresenceCounted { user, room, users, counts_only } => {
+                let next = if *counts_only { "counts" } else { "changes" };
+                write!(f, "user {} is notified that {room} has {users} users; {next} follow", user.0)
+            }
+            other => write!(f, "{other:?}"),
+        }
+    }
+}
+
 impl fmt::Display for ClientEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -278,13 +301,7 @@ impl fmt::Display for ClientEvent {
             Self::Remains(remains) => remains.fmt(f),
             Self::WrongWipe(wrong) => wrong.fmt(f),
             Self::MissedAuthor(missed) => f.write_str(missed),
-            Self::EdgeLimit(LimitReport { history, replica, entry, limit, .. }) => {
-                write!(
-                    f,
-                    "replica {} of shard {} allows {limit} edges at op {}",
-                    replica.0, history.shard.0, entry.op
-                )
-            }
+            Self::EdgeLimit(report) => report.fmt(f),
             Self::Traffic(table) => f.write_str(table),
             Self::Admission { edge, shard, events, .. } => write!(f, "edge {edge}: {shard:?}: {events:?}"),
             Self::Slices { place, slices, .. } => write!(f, "fan-out at place {place}: {slices:?}"),
@@ -316,21 +333,10 @@ impl fmt::Display for ClientEvent {
             Self::SubscriptionOpened { user, room, head, .. } => {
                 write!(f, "user {} is told that {room} has head {head}", user.0)
             }
-            Self::PresenceRequested { user, call, room } => {
-                write!(f, "user {} requests the users of {room}: call {}", user.0, call.0)
-            }
-            Self::PresenceListed { user, call, room, names, more, .. } => {
-                let more = if *more { " and more" } else { "" };
-                write!(f, "user {}: call {} lists {names:?}{more} in {room}", user.0, call.0)
-            }
-            Self::PresencePushed { user, room, name, present } => {
-                let verb = if *present { "entered" } else { "left" };
-                write!(f, "user {} is notified that {name} {verb} {room}", user.0)
-            }
-            Self::PresenceCounted { user, room, users, counts_only } => {
-                let next = if *counts_only { "counts" } else { "changes" };
-                write!(f, "user {} is notified that {room} has {users} users; {next} follow", user.0)
-            }
+            Self::PresenceRequested { .. }
+            | Self::PresenceListed { .. }
+            | Self::PresencePushed { .. }
+            | Self::PresenceCounted { .. } => self.fmt_presence(f),
             Self::CommandRead { user, call, .. } => write!(f, "user {}: call {} is read", user.0, call.0),
             Self::CommandAnswered { user, call, rate_limited, .. } => {
                 let fate = if *rate_limited { "over" } else { "within" };

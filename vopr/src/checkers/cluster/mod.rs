@@ -11,6 +11,7 @@ mod forks;
 mod history;
 mod inbox;
 mod isolation;
+mod matching;
 mod mirrors;
 mod moves;
 mod ownership;

@@ -8,6 +8,7 @@ use io_sim::cluster::record::{Phase, Record, Snapshot};
 use tigerchat_core::directory::{Directory, NodeId, NodeState, ShardEntry};
 use tigerchat_core::types::{Instant, ReplicaId, ShardId};
 
+use super::matching::most_even;
 use super::{Checker, Run, require};
 
 /// Of every shard of a cluster run.
@@ -131,18 +132,6 @@ impl End<'_> {
         if preferred.is_empty() { hosts(shard).collect() } else { preferred }
     }
 
-    /// The lowest spread of any choice of leaders, by trying all.
-    fn best_spread(&self, candidates: &[Vec<NodeId>], chosen: &mut Vec<NodeId>) -> usize {
-        let Some(options) = candidates.get(chosen.len()) else { return self.spread(chosen) };
-        let with = |node: &NodeId| {
-            chosen.push(*node);
-            let spread = self.best_spread(candidates, chosen);
-            chosen.pop();
-            spread
-        };
-        options.iter().map(with).min().unwrap_or(0)
-    }
-
     fn check(&self) -> Result<(), String> {
         let mut leaders = BTreeMap::new();
         for shard in self.directory.shards.values() {
@@ -162,8 +151,7 @@ impl End<'_> {
         require(shares_zones || replicas <= 1, || {
             format!("one node ends with {replicas} more replicas than another")
         })?;
-        let best =
-            self.best_spread(&Vec::from_iter(shards().map(|shard| self.candidates(shard))), &mut Vec::new());
+        let best = self.spread(&most_even(&Vec::from_iter(shards().map(|shard| self.candidates(shard)))));
         let spread = self.spread(&Vec::from_iter(leaders.values().copied()));
         require(spread <= best, || {
             format!(
