@@ -18,7 +18,6 @@ use crate::store::rows::{RowTable, Source};
 use crate::wire::chat::Command;
 use crate::wire::codec::Reader;
 use crate::wire::global::GlobalChange;
-use crate::wire::people::PersonChange;
 use crate::wire::rooms::{Action, Change, DIRECT, Finding, Guarded, Subject};
 
 /// A pass ends after this many commands that lack a block.
@@ -146,14 +145,6 @@ impl Chat {
             if let Some(member) = member {
                 self.fetch_marker_counts(id, user, &member.row, wanted, blocks)?;
             }
-            source = Source::fetching(blocks, rows);
-        }
-
-        if let (Some(id), Action::Person(subject, PersonChange::ClearTexts)) = (id, action)
-            && self.indexes_authors_of(tenant)
-        {
-            source.check()?;
-            self.fetch_unindexing(*subject, id, blocks, rows)?;
             source = Source::fetching(blocks, rows);
         }
 

@@ -226,8 +226,6 @@ pub(super) struct Prefetched {
     pub(super) digests: Map,
     /// The counts of the unresolved read markers, by position and user.
     pub(super) markers: Map,
-    /// The ranges of entries that have no text of an erased user, by author and room.
-    pub(super) textless: Map,
     /// Whether a [miss](super::misses) in this entry is taken back.
     pub(super) refuses_misses: bool,
     /// The number of misses before the current command or step.

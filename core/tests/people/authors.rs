@@ -69,11 +69,15 @@ fn assert_erases_all(harness: &mut Harness, server: &mut User) {
     assert_eq!(erase_ada(harness, server), WRITTEN.len() - 1);
     let info = server.ok(harness, "room_info", json!({"room": "titled"}));
     assert!(!info.to_string().contains("by ada"), "{info}");
-    assert_eq!(searched(harness, "ada"), NO_ROOMS);
+    assert!(exported(harness, server, "entries").is_empty());
+    assert_eq!(
+        searched(harness, "ada"),
+        Vec::from_iter(WRITTEN.into_iter().filter(|room| *room != "titled"))
+    );
 }
 
 #[test]
-fn the_index_has_exactly_the_rooms_with_a_users_text_until_that_is_erased() {
+fn the_index_has_exactly_the_rooms_in_which_a_user_has_written() {
     let harness = &mut harness();
     let mut server = write_in_every_way(harness);
     restart_from_checkpoint(harness);
@@ -146,19 +150,22 @@ fn a_deletion_without_erasure_keeps_the_rooms_for_a_later_one() {
 }
 
 #[test]
-fn a_long_room_leaves_the_index_in_steps_and_returns_with_the_next_message() {
-    let harness = &mut harness();
-    let mut server = harness.user(1, "server");
-    let message = json!({"as": "ada", "room": "open", "body": "own"});
-    server.ok(harness, "room_open", json!({"room": "open"}));
-    server.send_many(harness, "open", "other", 100);
-    server.ok(harness, "publish", message.clone());
-    assert_eq!(erase_ada(harness, &mut server), 1);
-    assert_eq!(searched(harness, "ada"), NO_ROOMS);
+fn the_commits_of_a_deletion_do_not_grow_with_the_rooms_history() {
+    let [short, long] = [1, 300].map(|others| {
+        let harness = &mut harness();
+        let mut server = harness.user(1, "server");
+        server.ok(harness, "room_open", json!({"room": "open"}));
+        server.send_many(harness, "open", "other", others);
 
-    server.ok(harness, "publish", message);
-    server.send_many(harness, "open", "other", 3);
-    assert_eq!(erase_ada(harness, &mut server), 1);
+        // The deletion has nothing to erase, so no purge adds commits.
+        let own = server.ok(harness, "publish", json!({"as": "ada", "room": "open", "body": "own"}));
+        server.ok(harness, "erase", json!({"room": "open", "seq": own["seq"]}));
+        restart_from_checkpoint(harness);
+        let before = harness.cluster.view(0).commit;
+        assert_eq!(erase_ada(harness, &mut server), 0);
+        harness.cluster.view(0).commit - before
+    });
+    assert!(long <= short + 4, "{short} and {long}");
 }
 
 #[test]

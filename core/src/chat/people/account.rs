@@ -26,10 +26,6 @@ const STEPS_MAX: u32 = 8192;
 const ROOM_STEPS: u32 = 4;
 /// The slots that are taken from the author index at once.
 const SLOTS_AHEAD: usize = 64;
-/// The phase in which an erased user leaves the author index.
-const UNINDEXING: u8 = 4;
-/// The rooms in an answer of that phase. Commits wait while the shard reads history for each.
-const UNINDEXED_MAX: u32 = 4;
 
 struct Walk<'a, 'b> {
     chat: &'a Chat,
@@ -159,16 +155,7 @@ impl Walk<'_, '_> {
     }
 
     fn rooms(&mut self, blocks: &mut BlockBudget<'_>) -> Result<(), Unanswered> {
-        let unindexes = self.search == Search::Erasure && self.chat.indexes_authors_of(self.person.tenant);
-        if self.at.phase < UNINDEXING && self.search != Search::Departure {
-            if !self.texts(blocks)? {
-                return Ok(());
-            }
-            self.at = Place { shard: self.at.shard, phase: UNINDEXING, ..Place::default() };
-        }
-
-        // The erasures of this answer must commit before the index can give up their entries.
-        if !unindexes || (self.page.count == 0 && self.index_rows(blocks)?) {
+        if self.search == Search::Departure || self.texts(blocks)? {
             self.at = Place { shard: self.at.shard.get().saturating_add(1).into(), ..Place::default() };
         }
         Ok(())
@@ -207,37 +194,12 @@ impl Walk<'_, '_> {
         Ok(true)
     }
 
-    /// A room may need several commands, so the place stays at the first room of the answer.
-    fn index_rows(&mut self, blocks: &mut BlockBudget<'_>) -> Result<bool, Unanswered> {
-        let chat = self.chat;
-        let mut from = RoomId(self.at.slot.get());
-        while let Some(id) = self.next_slot(from, blocks)? {
-            if self.steps_left == 0 || self.page.count == UNINDEXED_MAX {
-                return Ok(false);
-            }
-            if self.is_own(id)
-                && chat.can_unindex(self.person, id, blocks)?
-                && !self.put(&AccountItem::Texts(tables::room_name(&chat.forest, id)))
-            {
-                return Ok(false);
-            }
-
-            from = RoomId(id.0 + 1);
-            if self.page.count == 0 {
-                self.at.slot = from.0.into();
-            }
-        }
-        Ok(self.page.count == 0)
-    }
-
-    fn entries(&mut self, id: RoomId, blocks: &mut dyn Blocks) -> Result<bool, Unanswered> {
+    fn entries(&mut self, id: RoomId, blocks: &mut BlockBudget<'_>) -> Result<bool, Unanswered> {
         let chat = self.chat;
         let head = self.chat.room_row(id).head;
         let keeps = self.search == Search::Erasure && chat.details(id).has(tables::IMMUTABLE);
         if self.search == Search::Erasure && self.at.next == 0 {
-            let source = &mut Source::new(blocks);
-            let is_setter = chat.set_by(source, id, self.person).contains(&true);
-            source.check()?;
+            let is_setter = blocks.rows(|source| chat.has_texts_to_clear(source, id, self.person))?;
             if is_setter && !self.put(&AccountItem::Texts(tables::room_name(&chat.forest, id))) {
                 return Ok(false);
             }

@@ -10,7 +10,6 @@ mod profiles;
 mod recipients;
 mod repair;
 mod titles;
-mod unindexing;
 
 use alloc::vec::Vec;
 
@@ -65,7 +64,7 @@ impl Chat {
             PersonChange::ClearTexts if self.has_moved(subject.tenant, subject.room) => {
                 Err(ErrorCode::WrongShard)
             }
-            PersonChange::ClearTexts => self.unindex(subject).map(|()| self.clear_texts(subject)),
+            PersonChange::ClearTexts => self.clear_texts(subject),
         };
 
         // An edge that has missed a split does not copy a block to all shards.

@@ -2,9 +2,11 @@
 
 use crate::chat::Chat;
 use crate::chat::ids::{Person, RoomId};
-use crate::chat::rows::Tag;
+use crate::chat::rows::authors::titled_key;
+use crate::chat::rows::{Claim, Tag};
 use crate::chat::tables::{self, Row as _, SettingsRow, Text};
-use crate::store::rows::Source;
+use crate::errors::ErrorCode;
+use crate::store::rows::{Bytes, Source};
 use crate::wire::people::person_id;
 use crate::wire::rooms::Subject;
 
@@ -24,6 +26,18 @@ impl Chat {
         })
     }
 
+    /// The key of a user's title row in the author index, unless the room keeps its texts.
+    fn removable_title_key(&self, id: RoomId, Person { tenant, user }: Person<'_>) -> Option<Bytes> {
+        let is_removable = self.indexes_authors_of(tenant) && !self.details(id).has(tables::IMMUTABLE);
+        is_removable.then(|| titled_key(&person_id(tenant, user), id))
+    }
+
+    /// Whether [`Self::clear_texts`] has anything to do. A title row stays when another user replaces the title.
+    pub(super) fn has_texts_to_clear(&self, source: &mut Source<'_>, id: RoomId, person: Person<'_>) -> bool {
+        self.set_by(source, id, person).contains(&true)
+            || self.removable_title_key(id, person).is_some_and(|key| self.row(source, &key).is_some())
+    }
+
     /// An earlier command of the entry may set a text that is empty now.
     pub(super) fn fetch_setters(&self, source: &mut Source<'_>, Subject { tenant, room, .. }: Subject<'_>) {
         let Some(id) = self.rooms.find(&self.forest, tenant, room) else { return };
@@ -32,8 +46,16 @@ impl Chat {
         }
     }
 
-    pub(super) fn clear_texts(&mut self, Subject { tenant, room, user }: Subject<'_>) {
-        let Some(id) = self.rooms.find(&self.forest, tenant, room) else { return };
+    pub(super) fn clear_texts(
+        &mut self,
+        Subject { tenant, room, user }: Subject<'_>,
+    ) -> Result<(), ErrorCode> {
+        let Some(id) = self.rooms.find(&self.forest, tenant, room) else { return Ok(()) };
+        if let Some(key) = self.removable_title_key(id, Person { tenant, user }) {
+            self.check_row_space(Claim::Reserve)?;
+            self.forest.rows.remove(&key);
+        }
+
         let [title, meta] = self.set_by(&mut Source::fetched(), id, Person { tenant, user });
         if title || meta {
             let slot = self.details(id).settings.get() - 1;
@@ -42,5 +64,6 @@ impl Chat {
             row.meta = if meta { Text::new("") } else { row.meta };
             self.forest.note_removal();
         }
+        Ok(())
     }
 }

@@ -14,7 +14,7 @@ use crate::chat::Chat;
 use crate::chat::ids::{AuthorId, MessageId, Person, Position, RoomId};
 use crate::chat::tables::number;
 use crate::shard::map::SYSTEM;
-use crate::store::rows::{Bytes, Source, stored_hash, unpack};
+use crate::store::rows::{Bytes, Source, stored_hash};
 use crate::types::TenantId;
 use crate::wire::chat::{KIND_MESSAGE, MessageEvent};
 use crate::wire::people::{PersonId, person_id};
@@ -35,13 +35,11 @@ pub(crate) enum IndexWriter {
     Backfill = 2,
 }
 
-const WRITERS: [IndexWriter; 3] = [IndexWriter::Append, IndexWriter::Departure, IndexWriter::Backfill];
-
 pub(crate) fn author_id(tenant: TenantId, user: &str) -> AuthorId {
     AuthorId(stored_hash(user.as_bytes()) ^ u64::from(tenant.0))
 }
 
-pub(crate) fn author_key(author: AuthorId, id: RoomId, writer: IndexWriter) -> [u8; KEY_BYTES] {
+fn author_key(author: AuthorId, id: RoomId, writer: IndexWriter) -> [u8; KEY_BYTES] {
     let mut key = [Tag::Author as u8; KEY_BYTES];
     key[1..PREFIX_BYTES].copy_from_slice(&author.0.to_be_bytes());
     key[PREFIX_BYTES..KEY_BYTES - 1].copy_from_slice(&id.to_be_bytes());
@@ -83,35 +81,6 @@ impl Chat {
     /// A room's oldest entry that has not been cut. Unlike [`Self::first`], it does not depend on the retention rules.
     pub(in crate::chat) fn first_uncut(&self, id: RoomId) -> Position {
         Position(self.forest.first(number(&self.forest, id)))
-    }
-
-    /// The latest position that an author's rows name in a room.
-    pub(in crate::chat) fn last_indexed(
-        &self,
-        source: &mut Source<'_>,
-        author: AuthorId,
-        id: RoomId,
-    ) -> Option<Position> {
-        let mut last = Position::NONE;
-        for writer in WRITERS {
-            let [position] = unpack(&mut &*self.row_or_empty(source, &author_key(author, id, writer)));
-            last = last.max(Position(position));
-        }
-        // The erasure of a message's parts keeps rows alive beyond a cut.
-        (last >= self.first_uncut(id)).then_some(last)
-    }
-
-    /// Makes an author's rows in a room name an earlier entry, or removes them if that entry has been cut.
-    pub(in crate::chat) fn lower_index(&mut self, author: AuthorId, entry: MessageId) {
-        for writer in WRITERS {
-            let key = author_key(author, entry.room, writer);
-            if self.row(&mut Source::fetched(), &key).is_some() {
-                self.forest.rows.remove(&key);
-            }
-        }
-        if entry.position >= self.first_uncut(entry.room) {
-            self.index_author(author, entry, IndexWriter::Append);
-        }
     }
 
     /// The progress of the backfill. Without a note, no room is known to be indexed.

@@ -387,13 +387,13 @@ fn a_miss_undoes_a_whole_import() {
 }
 
 #[test]
-fn removing_an_author_from_the_index_spares_a_message_of_the_same_entry() {
+fn clearing_a_users_titles_keeps_their_message_in_the_index() {
     let mut shard = Harness::of_release(RELEASE);
     shard.create_team(RoomKind::Open, None);
     let guest = Subject { user: "guest", ..ANN };
-    let unindex = encode(Action::Person(guest, PersonChange::ClearTexts), None);
+    let clear = encode(Action::Person(guest, PersonChange::ClearTexts), None);
 
-    for commands in [[shard.sending(guest, 0, None), unindex.clone()].concat(), unindex] {
+    for commands in [[shard.sending(guest, 0, None), clear.clone()].concat(), clear] {
         assert_eq!(shard.run_from_disk(&commands).error, None);
         assert_eq!(shard.chat.searched_rooms(TENANT, "guest", &mut shard.disk).unwrap(), ["r"]);
     }

@@ -213,10 +213,9 @@ impl Rows {
         self.write(key, &[], &[]);
     }
 
-    /// Writes a *pointer*: a row that has the sequence of an entry, and lives as long. A command may read a pointer only
-    /// in an entry that had a fetch.
+    /// Writes a *pointer*: a row without a value, which lives as long as an entry. No command may read a pointer.
     pub(crate) fn put_pointer(&mut self, key: &[u8], room: u32, seq: u64) {
-        self.write(key, &row::encode_pointer(room, seq), &[]);
+        self.write(key, &Life::of(Owner::Entry(room, seq)).encode(), &[]);
     }
 
     /// Writes the note [`ONLY_POINTERS`].
@@ -227,7 +226,7 @@ impl Rows {
     }
 
     /// Removes the note [`ONLY_POINTERS`]. No command is taken back while that exists, so this needs no undo.
-    pub(crate) fn require_fetches(&mut self) {
+    fn require_fetches(&mut self) {
         if !core::mem::replace(&mut self.requires_fetches, true) {
             undo::replace(&mut self.notes, &[ONLY_POINTERS], None);
         }

@@ -77,14 +77,6 @@ impl Life {
     }
 }
 
-/// The stored value of a row that belongs to an entry and has that entry's sequence. Publishes write such rows, so the
-/// life and the value are encoded in one pass.
-pub(super) fn encode_pointer(room: u32, seq: u64) -> Bytes {
-    let stored = pack(&[1, 0, room.into(), seq, seq]);
-    debug_assert_eq!(Life::decode(&mut &*stored), Life::of(Owner::Entry(room, seq)));
-    stored
-}
-
 /// The class of a stored value. A tombstone, which is an empty value, is in class zero.
 pub(super) fn class_of(value: &[u8]) -> usize {
     value.first().map_or(0, |code| usize::from(code >> 2) % CLASSES)

@@ -33,7 +33,7 @@ pub enum PersonChange<'a> {
     /// Replaces a deletion that is still at this step. The command's room, if any, has kept entries of the user.
     Progress(Deletion),
     /// Clears the title and `meta` of the command's room, if the user set them. Without a room, it ends the delay before
-    /// the user's files are removed. With a room, it also does a step of removing the user from the author index.
+    /// the user's files are removed. With a room, it also removes the user's title row from the author index.
     ClearTexts,
     Device(DeviceId, DeviceChange<'a>),
     Repair(Repair<'a>),
@@ -55,7 +55,7 @@ pub enum Hiding {
 pub(crate) struct Place {
     /// An index into the tenant's shards.
     pub(crate) shard: U16,
-    /// 0 the profile, 1 memberships, 2 blocks, 3 entries, 4 the author index.
+    /// 0 the profile, 1 memberships, 2 blocks, 3 entries.
     pub(crate) phase: u8,
     /// The next room.
     pub(crate) slot: U32,
