@@ -329,6 +329,26 @@ fn a_marker_far_before_the_users_last_message_takes_a_query() {
 }
 
 #[test]
+fn a_scan_that_ends_early_counts_the_last_own_message_and_pages_correct_the_rest() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    let mut seq = ada.send(harness, "team", "first");
+    ada.send_many(harness, "team", &"x".repeat(900), 200);
+    let missed = bob.send(harness, "team", "beyond the scan");
+    ada.send_many(harness, "team", "later", 3);
+    bob.send(harness, "team", "last");
+    restart_from_checkpoint(harness);
+    assert_eq!(mark(harness, &mut bob, json!({"seq": seq})).unread, 203 + 1);
+
+    while seq < missed {
+        let fields = json!({"room": "team", "from": seq + 1, "limit": (missed - seq).min(8)});
+        let page = bob.ok(harness, "history", fields);
+        seq = number(&page["messages"].as_array().unwrap().last().unwrap()["seq"]);
+    }
+    assert_eq!(mark(harness, &mut bob, json!({"seq": missed})).unread, 3);
+}
+
+#[test]
 fn a_marker_is_bound_to_the_epoch_that_it_names() {
     let harness = &mut harness();
     let (mut ada, mut bob) = team(harness);

@@ -24,7 +24,7 @@ const FETCHED_MAX: u32 = 64;
 /// user could make commits wait for each block of a long history.
 const RECENT_MAX: u64 = 1024;
 
-/// Answers the query for a marker. The user's own messages beyond the scan's limit count as unread.
+/// Answers the query for a marker. The user's own messages beyond the scan's limit count as unread, except the last.
 pub(crate) fn marker(
     chat: &Chat,
     id: RoomId,
@@ -52,10 +52,13 @@ pub(crate) fn marker(
     let mut marker = chat.marker_with_totals(id, &row, seq);
     if chat.marker_needs_history(id, &row, seq) {
         let next = chat.base(id) + seq + 1;
+        let mut scanned = next - 1;
         history::scan(chat, id, next, next.max(row.last_own.get()), blocks, |record, entry| {
             subtract_entry(&mut marker, user, record, &entry);
+            scanned = record.seq;
             true
         })?;
+        marker.own = marker.own.saturating_sub(u64::from(scanned < row.last_own.get()));
     }
 
     if let Some(mut page) = begin(chat, None, Some(id), answer) {

@@ -150,7 +150,9 @@ impl CountedRoom {
         let counted = self.ordinal(self.member.last_own).and_then(|last| self.own_between(ordinal, last));
         counted.or_else(|| {
             let read = self.ordinal(self.member.read).filter(|read| *read <= ordinal)?;
-            self.member.seen?.checked_sub(read)?.checked_sub(self.own_between(read, ordinal)?)
+            let own = self.member.seen?.checked_sub(read)?.checked_sub(self.own_between(read, ordinal)?)?;
+            // The user's last message is still ahead, so zero shows that the marker's scan had ended early.
+            (own > 0).then_some(own)
         })
     }
 
