@@ -47,8 +47,10 @@ pub(super) struct QueuedEntries {
     bytes: Vec<u8>,
     /// The estimated bytes of their pushes.
     size: usize,
-    /// The op of the last entry.
+    /// The op, epoch and sequence of the last entry.
     op: u64,
+    epoch: u64,
+    seq: u64,
     /// The limit by which `encoded` is divided into bursts. A reload does not change it.
     burst_max: usize,
     encoded: Vec<Encoded>,
@@ -63,6 +65,8 @@ impl QueuedEntries {
         entry.encode(&mut self.bytes).expect("a Vec is never full");
         self.size += push_size(entry);
         self.op = op;
+        // The feed repeats the start of an op after a change of replica.
+        (self.epoch, self.seq) = (self.epoch, self.seq).max((entry.epoch, entry.seq));
         self.burst_max = burst_max;
         // The entry may extend a burst that was encoded for a removed subscriber.
         self.encoded.clear();
@@ -126,6 +130,18 @@ impl Fanout<'_> {
     /// A burst counts as one message against a send queue, so it must be small beside that.
     pub(super) fn burst_max(&self) -> usize {
         BYTES_MAX.min(self.env.config.limits.send_queue as usize / 4)
+    }
+
+    /// Whether a subscriber is live and has yet to pass the last of these entries.
+    pub(super) fn awaits_entries(
+        &mut self,
+        connection: ConnectionId,
+        at: usize,
+        queued: &QueuedEntries,
+    ) -> bool {
+        let live =
+            self.connections.subscription(connection, at).filter(|it| it.state == SubscriptionState::Live);
+        live.is_some_and(|it| (it.epoch, it.next) <= (queued.epoch, queued.seq))
     }
 
     /// Delivers queued entries to some of a room's subscribers. One that has them already is skipped.

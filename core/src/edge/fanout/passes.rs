@@ -17,9 +17,11 @@ use crate::edge::env::TracedSlice;
 use crate::types::{ConnectionId, Instant, ShardId};
 use crate::wire::global::Entry;
 
-/// The most batches of one room. Beyond this, the room gets entries faster than the edge can deliver them. The oldest pass
-/// then ends at once, which slows the senders down and is cheaper than a catch-up of every subscriber.
-const BATCHES_MAX: usize = 16;
+/// The batches that each room may have, whatever the other rooms have.
+const ROOM_BATCHES: usize = 16;
+/// The batches that all rooms may have together, for each connection of a slice. They absorb a surge in one room, such as
+/// the erasure of a user's messages.
+const SHARED_BATCHES: usize = 4;
 /// The delay of a room's next pass for each subscriber to which a pass gave nothing. Frequent changes that few subscribers
 /// want would otherwise keep the edge busy.
 const PAUSE_PER_IDLE_VISIT: Duration = Duration::from_micros(4);
@@ -30,6 +32,8 @@ pub(super) struct Passes {
     /// In the order of their next slices.
     rooms: VecDeque<WaitingRoom>,
     paused_until: Instant,
+    /// The number of batches in all rooms.
+    batches: usize,
 }
 
 #[derive(Debug)]
@@ -63,8 +67,9 @@ pub(super) struct Batch {
 }
 
 impl Passes {
-    pub(super) fn forget(&mut self, at: usize) {
+    pub(super) fn forget(&mut self, at: usize, queue: &RoomQueue) {
         self.rooms.retain(|room| room.at != at);
+        self.batches -= queue.batches.len();
     }
 }
 
@@ -76,7 +81,7 @@ impl Rooms {
 
     /// The room whose slice is next, and its shard. [`Fanout::run_slice`] must follow.
     pub(crate) fn next_slice(&mut self, now: Instant) -> Option<(ShardId, usize)> {
-        let Passes { rooms, paused_until } = &mut self.passes;
+        let Passes { rooms, paused_until, .. } = &mut self.passes;
         let place = rooms.iter().position(|room| room.due.max(*paused_until) <= now)?;
         let at = rooms.remove(place)?.at;
         Some((self.get(at).expect("a removed room is forgotten").shard, at))
@@ -104,6 +109,19 @@ impl Fanout<'_> {
         is_large || self.rooms.queue(at).is_some_and(|queue| !queue.batches.is_empty())
     }
 
+    /// Whether a room has more queued entries than a subscriber can take at once.
+    pub(super) fn has_backlog(&self, at: usize) -> bool {
+        let Some(queue) = self.rooms.queue(at) else { return false };
+        let size: usize = queue.batches.iter().map(|batch| batch.entries.size()).sum();
+        size > self.env.config.limits.send_queue as usize
+    }
+
+    /// Whether a room keeps getting entries faster than the edge can deliver them.
+    fn is_overloaded(&self, at: usize) -> bool {
+        self.rooms.passes.batches > SHARED_BATCHES.saturating_mul(self.env.slicing.size)
+            && self.rooms.queue(at).is_some_and(|queue| queue.batches.len() > ROOM_BATCHES)
+    }
+
     /// Runs a delivery for all subscribers of a room that is not sliced.
     pub(super) fn visit_all(&mut self, at: usize, deliver: impl FnOnce(&mut Self, &[ConnectionId])) {
         let Some(room) = self.rooms.get_mut(at) else { return };
@@ -119,7 +137,8 @@ impl Fanout<'_> {
 
     /// The batch that takes a room's next output.
     pub(super) fn open_batch(&mut self, at: usize) -> &mut Batch {
-        if self.rooms.queue(at).is_some_and(|queue| queue.batches.len() > BATCHES_MAX) {
+        if self.is_overloaded(at) {
+            // This slows the senders down, and is cheaper than a catch-up of every subscriber.
             self.continue_pass(at, usize::MAX);
         }
 
@@ -134,7 +153,10 @@ impl Fanout<'_> {
         let queue = self.rooms.get_mut(at).and_then(|room| room.queue.as_mut()).expect("inserted");
         if queue.batches.back().is_none_or(|batch| batch.is_frozen || batch.entries.size() >= bytes_max) {
             queue.batches.push_back(core::mem::take(&mut queue.spare));
+            self.rooms.passes.batches += 1;
         }
+
+        let queue = self.rooms.get_mut(at).and_then(|room| room.queue.as_mut()).expect("inserted");
         queue.batches.back_mut().expect("pushed")
     }
 
@@ -146,7 +168,9 @@ impl Fanout<'_> {
 
         let Some(mut queue) = self.rooms.take_queue(at) else { return };
         for batch in &mut queue.batches {
-            self.deliver_entries(at, to, &mut batch.entries);
+            if to.iter().any(|connection| self.awaits_entries(*connection, at, &batch.entries)) {
+                self.deliver_entries(at, to, &mut batch.entries);
+            }
         }
         self.rooms.return_queue(at, queue);
     }
@@ -197,6 +221,7 @@ impl Fanout<'_> {
         queue.unvisited.truncate(rest);
         if rest == 0 {
             queue.end_pass(self.env.now.mono);
+            self.rooms.passes.batches -= 1;
         }
 
         self.rooms.return_queue(at, queue);

@@ -172,8 +172,8 @@ impl Rooms {
             if let Some(names) = self.index.get_mut(&room.tenant) {
                 names.remove(&room.name);
             }
-            if room.queue.is_some() {
-                self.passes.forget(at);
+            if let Some(queue) = &room.queue {
+                self.passes.forget(at, queue);
             }
             self.free.push(at);
         }

@@ -141,3 +141,38 @@ fn a_full_queue_delivers_its_oldest_entries_at_once() {
     assert!((1..100).contains(&count), "{count}");
     assert_eq!(bodies, (0..count).map(|number| number.to_string()).collect::<Value>());
 }
+
+#[test]
+fn h55_a_surge_beyond_the_rooms_own_batches_stays_in_slices() {
+    let mut hall = Hall::new();
+    hall.harness.edge(1).trace_slices(MEMBERS - 1);
+
+    // The second surge needs the space that the first has freed.
+    for _ in 0..2 {
+        hall.harness.edge(1).set_slice_pause(Duration::from_secs(2));
+        hall.ada.send_many(&mut hall.harness, "hall", "text", 90);
+        assert_eq!(hall.bodies(MEMBERS - 1), json!([]));
+
+        hall.harness.edge(1).set_slice_pause(Duration::from_millis(1));
+        hall.harness.pass(2_500);
+        assert_eq!(hall.bodies(MEMBERS - 1), Value::from(vec!["text"; 90]));
+    }
+}
+
+#[test]
+fn a_reaction_during_a_backlog_makes_no_subscriber_read_history() {
+    let mut hall = Hall::new();
+    let member = &mut hall.members[0];
+    member.ok(&mut hall.harness, "unsubscribe", json!({"room": "hall"}));
+    member.ok(&mut hall.harness, "subscribe", json!({"room": "hall", "reactions": "counts"}));
+
+    let seq = hall.publish("text");
+    hall.ada.send_many(&mut hall.harness, "hall", "text", 49);
+    hall.ada.ok(&mut hall.harness, "react", json!({"room": "hall", "seq": seq, "emoji": "a"}));
+    hall.harness.pass(60 * PAUSE);
+
+    let summaries = hall.members[0].pushes(&mut hall.harness, "summary");
+    assert_eq!(summaries[0]["messages"][0]["reactions"], json!([{"emoji": "a", "count": 1}]));
+    assert_eq!(hall.bodies(0), Value::from(vec!["text"; 50]));
+    assert_eq!(hall.harness.edge(1).stats().lagged, 0);
+}

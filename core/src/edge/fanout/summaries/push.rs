@@ -17,6 +17,8 @@ const BYTES_MAX: usize = 12 * 1024;
 /// About what JSON adds to a message, and to each of its emoji.
 const MESSAGE_BYTES: usize = 64;
 const REACTION_BYTES: usize = 32;
+/// A cursor that is owed nothing keeps the space for this many messages.
+const OWED_KEPT: usize = 8;
 
 /// The last summary of a slice in each format. Most subscribers get the same.
 #[derive(Default)]
@@ -69,6 +71,10 @@ impl SummaryCursor {
             } else {
                 self.owed.list[index].first = totals.as_of + 1;
             }
+        }
+
+        if self.owed.list.is_empty() {
+            self.owed.list.shrink_to(OWED_KEPT);
         }
 
         self.members_changed = false;

@@ -23,6 +23,8 @@ use crate::wire::rooms::{Annotation, Asker};
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long totals wait for the feed to reach them.
 const FEED_WAIT: Duration = Duration::from_secs(1);
+/// How often a round checks whether the room's passes have delivered its backlog.
+const BACKLOG_CHECK: Duration = Duration::from_millis(10);
 /// Maximum messages of a round. A summary selects among them with one bit each.
 const MESSAGES_MAX: usize = u64::BITS as usize;
 
@@ -176,8 +178,12 @@ impl Fanout<'_> {
         let summaries = self.rooms.summaries_mut(at).expect("it has a round");
         let unvisited =
             round.unvisited.get_or_insert_with(|| summaries.begin_visits(self.env.random.next_u32()));
-        let left = unvisited.len().saturating_sub(self.env.slicing.size);
+        if self.has_backlog(at) {
+            // A visit would overrun the send queues, and make every subscriber catch up from history.
+            return Some(Round { deadline: self.env.now.mono.after(BACKLOG_CHECK), ..round });
+        }
 
+        let left = unvisited.len().saturating_sub(self.env.slicing.size);
         self.deliver_queued(at, &unvisited[left..]);
         let mut shared = SharedSummaries::default();
         for connection in unvisited.drain(left..) {
