@@ -95,16 +95,37 @@ def test_a_summary_moves_the_position_and_the_floor(proxy, timeline, react):
     assert int(proxy.params("connect")[-1]["floors"]["1"]) >= int(entry["op"])
 
 
-def test_an_own_reaction_enters_a_full_list(cluster, room, client, device, react, user):
-    others = [f"fan{number}" for number in range(8)]
-    for number, name in enumerate(others):
-        cluster.call("member_set", room=room, key=new_key(), user=name)
+def fill_list(cluster, room, react):
+    """Gives the last message 32 emoji, each from two users."""
+    for number in range(8):
+        cluster.call("member_set", room=room, key=new_key(), user=f"fan{number}")
         for emoji in range(8):
-            react(name, f"e{number // 2}{emoji}")
+            react(f"fan{number}", f"e{number // 2}{emoji}")
+
+
+@pytest.mark.parametrize("is_live", [False, True])
+def test_an_own_reaction_enters_a_full_list(cluster, room, client, device, react, user, is_live):
+    if is_live:
+        timeline = Timeline(client, device, room)
+        timeline.assert_current()
+    fill_list(cluster, room, react)
     react(user)
-    timeline = Timeline(client, device, room)
+    if not is_live:
+        timeline = Timeline(client, device, room)
     assert not any(own for _, _, own in timeline.assert_current()[-1]["reactions"])
 
     react("bob")
     react("cy")
     assert ("👍", 3, True) in timeline.assert_current()[-1]["reactions"]
+
+
+def test_a_full_list_that_hides_no_own_reaction_changes_without_a_read(cluster, proxy, room, timeline, react, user):
+    react(user, "e00")
+    fill_list(cluster, room, react)
+    timeline.assert_current()
+
+    reads = len(proxy.params("history"))
+    for name in ("bob", "cy", "fan0"):
+        react(name)
+    assert {("👍", 3, False), ("e00", 3, True)} <= set(timeline.assert_current()[-1]["reactions"])
+    assert len(proxy.params("history")) == reads

@@ -74,6 +74,8 @@ const (
 type row struct {
 	message *TimelineMessage
 	asOf    uint64
+	// The user has at most ownMax reactions to the message, including any that a full list hides.
+	ownMax int
 }
 
 // compare is the merged order.
@@ -231,7 +233,8 @@ func (s *timelineState) extend(side side, page HistoryPage) {
 func (s *timelineState) refresh(page HistoryPage) {
 	for _, event := range page.Messages {
 		if at, found := s.search(event.Seq); found {
-			s.rows[at] = s.toRow(s.rows[at].message.ID, &event, page.Head)
+			s.rows[at].message = s.toRow(s.rows[at].message.ID, &event, page.Head).message
+			s.rows[at].asOf = page.Head
 		}
 	}
 }
@@ -291,6 +294,10 @@ func (s *timelineState) apply(event *Event) stale {
 		}
 		return stale{}
 	}
+	if event.Kind == KindReaction && event.Author == s.user {
+		s.rows[at].ownMax++
+	}
+
 	switch row := &s.rows[at]; {
 	case event.Seq <= row.asOf:
 	case erased != 0:
@@ -319,11 +326,11 @@ func (s *timelineState) applyTotals(totals MessageTotals) bool {
 	}
 
 	old := s.rows[at].message.Reactions
+	mayHideOwn := len(old) >= reactionsListed && countOwn(old) < s.rows[at].ownMax
 	var reactions []Reaction
 	for _, total := range totals.Reactions {
 		known := indexOfEmoji(old, total.Emoji)
-		// A full list may have hidden a reaction of the user.
-		if known < 0 && len(old) >= reactionsListed {
+		if known < 0 && mayHideOwn {
 			return false
 		}
 		reactions = append(reactions, Reaction{Emoji: total.Emoji, Count: total.Count, Own: known >= 0 && old[known].Own})
@@ -331,6 +338,15 @@ func (s *timelineState) applyTotals(totals MessageTotals) bool {
 
 	edit(&s.rows[at].message).Reactions = ranked(reactions)
 	return true
+}
+
+func countOwn(reactions []Reaction) (count int) {
+	for _, reaction := range reactions {
+		if reaction.Own {
+			count++
+		}
+	}
+	return count
 }
 
 func indexOfEmoji(reactions []Reaction, emoji string) int {
@@ -386,7 +402,13 @@ func (s *timelineState) confirm(event *Event, asOf uint64) row {
 }
 
 func (s *timelineState) toRow(id string, event *Event, asOf uint64) row {
-	return row{asOf: asOf, message: &TimelineMessage{
+	ownMax := countOwn(event.Reactions)
+	if len(event.Reactions) >= reactionsListed {
+		// No list can show that many.
+		ownMax = reactionsListed + 1
+	}
+
+	return row{asOf: asOf, ownMax: ownMax, message: &TimelineMessage{
 		ID: id, Status: MessageSent, Author: event.Author, Blocked: s.blocked[event.Author],
 		Body: event.Body, Erased: event.Erased, Edited: event.Edited, Reactions: ranked(event.Reactions),
 		Replies: event.Replies, Parent: event.Parent, Seq: event.Seq, ThreadSeq: event.ThreadSeq, Time: event.Time,

@@ -64,6 +64,10 @@ export function withTotals(reactions: readonly Reaction[], totals: MessageTotals
   return ranked(totals.reactions.map(({ emoji, count }) => ({ emoji, count, own: findReaction(reactions, emoji)?.own ?? false })));
 }
 
+export function countOwn(reactions: readonly Reaction[]): number {
+  return reactions.filter((reaction) => reaction.own).length;
+}
+
 export function findReaction(reactions: readonly Reaction[], emoji: string): Reaction | undefined {
   return reactions.find((reaction) => emojiKey(reaction.emoji) === emojiKey(emoji));
 }

@@ -8,7 +8,7 @@ import type { TigerChatError } from "../errors.js";
 import type { OutboxChange } from "../outbox/outbox.js";
 import type { OutboxEntry } from "../outbox/store.js";
 import { type Committed, type HistoryPage, Kind, type MessageTotals, type RoomEvent, type U64 } from "../protocol.js";
-import { findReaction, type Message, toMessage, withBody, withReaction, withTotals } from "./message.js";
+import { countOwn, findReaction, type Message, toMessage, withBody, withReaction, withTotals } from "./message.js";
 
 /** History lists this many of a message's reactions. With a full list, the counts of others are unknown. */
 const REACTIONS_LISTED = 32;
@@ -19,6 +19,8 @@ export type Side = "older" | "newer";
 interface Row {
   seq: number;
   asOf: number;
+  /** The user has at most this many reactions to the message, including any that a full list hides. */
+  ownMax: number;
   key: string;
   message: Message;
 }
@@ -128,6 +130,7 @@ export class TimelineState {
     const erased = erasedSeq(event);
     const row = this.#find(erased ?? event.parent);
     if (!row) return erased && this.#rows.some((row) => row.seq <= Number(erased)) ? erased : undefined;
+    if (event.kind === Kind.reaction && event.author === this.#user) row.ownMax++;
     if (seq <= row.asOf) return;
     const { message } = row;
     if (erased) row.message = { ...message, ...withBody(undefined), erased: true, edited: undefined, reactions: [] };
@@ -143,9 +146,9 @@ export class TimelineState {
     const row = this.#find(totals.seq);
     if (!row || row.message.erased || Number(totals.as_of) <= row.asOf) return;
 
-    // A full list may have hidden a reaction of the user.
     const { reactions } = row.message;
-    if (reactions.length >= REACTIONS_LISTED && !totals.reactions.every(({ emoji }) => findReaction(reactions, emoji))) return totals.seq;
+    const mayHideOwn = reactions.length >= REACTIONS_LISTED && countOwn(reactions) < row.ownMax;
+    if (mayHideOwn && !totals.reactions.every(({ emoji }) => findReaction(reactions, emoji))) return totals.seq;
     row.message = { ...row.message, reactions: withTotals(reactions, totals) };
   }
 
@@ -208,7 +211,10 @@ export class TimelineState {
     const own = event.author === this.#user ? [...this.#unconfirmed.values()].find(({ entry }) => entry.key === event.key) : undefined;
     const id = own?.entry.id ?? `${event.epoch}:${event.seq}`;
     this.#unconfirmed.delete(id);
-    return { seq: Number(event.seq), asOf: Number(asOf), key: event.key, message: toMessage(id, event, this.#blocked) };
+
+    const message = toMessage(id, event, this.#blocked);
+    const ownMax = message.reactions.length < REACTIONS_LISTED ? countOwn(message.reactions) : Infinity;
+    return { seq: Number(event.seq), asOf: Number(asOf), ownMax, key: event.key, message };
   }
 
   /** Adds a message, unless the window has it or it belongs to a page that is not loaded. */

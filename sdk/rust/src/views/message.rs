@@ -154,13 +154,23 @@ impl Message {
         true
     }
 
-    /// Replaces the counts of its reactions. Returns false if the message must be read again.
-    pub(super) fn set_totals(&mut self, mut totals: Vec<Reaction>) -> bool {
+    /// An upper bound for the number of the user's reactions, from the list alone.
+    pub(super) fn own_max(&self) -> usize {
+        if self.reactions.len() < REACTIONS_LISTED { self.count_own() } else { usize::MAX }
+    }
+
+    fn count_own(&self) -> usize {
+        self.reactions.iter().filter(|it| it.own).count()
+    }
+
+    /// Replaces the counts of its reactions, of which the user has at most `own_max`. Returns false if the message must be
+    /// read again.
+    pub(super) fn set_totals(&mut self, mut totals: Vec<Reaction>, own_max: usize) -> bool {
+        let may_hide_own = self.count_own() < own_max.min(self.own_max());
         for total in &mut totals {
             match self.reactions.iter().find(|it| essence(&it.emoji).eq(essence(&total.emoji))) {
                 Some(known) => total.own = known.own,
-                // A full list may have hidden a reaction of the user.
-                None if self.reactions.len() >= REACTIONS_LISTED => return false,
+                None if may_hide_own => return false,
                 None => {}
             }
         }

@@ -49,6 +49,8 @@ pub(super) enum Stale {
 struct Row {
     seq: u64,
     as_of: u64,
+    /// The user has at most this many reactions to the message, including any that a full list hides.
+    own_max: usize,
     message: Arc<Message>,
 }
 
@@ -283,6 +285,10 @@ impl TimelineState {
                 .map(Stale::ParentOf);
         };
         let row = &mut self.rows[at];
+        if entry.kind == EntryKind::Reaction && entry.author == self.user {
+            row.own_max = row.own_max.saturating_add(1);
+        }
+
         let is_current = entry.seq <= row.as_of || Arc::make_mut(&mut row.message).apply(entry, &self.user);
         (!is_current).then_some(Stale::Message(row.seq))
     }
@@ -294,7 +300,7 @@ impl TimelineState {
         if totals.as_of <= row.as_of || row.message.body.is_none() {
             return None;
         }
-        (!Arc::make_mut(&mut row.message).set_totals(totals.reactions)).then_some(row.seq)
+        (!Arc::make_mut(&mut row.message).set_totals(totals.reactions, row.own_max)).then_some(row.seq)
     }
 
     /// Notes a write of the outbox, or its key. Returns whether that adds a message.
@@ -392,6 +398,9 @@ impl TimelineState {
         let ticket = own.find_map(|(ticket, item)| is_same(item).then_some(*ticket));
         let id = ticket.and_then(|ticket| self.unconfirmed.remove(&ticket)).map(|item| item.message.id);
         let is_blocked = self.blocked.contains(&entry.author);
-        Row { seq: entry.seq, as_of, message: Message::committed(id, is_blocked, entry).into() }
+
+        let seq = entry.seq;
+        let message = Message::committed(id, is_blocked, entry);
+        Row { seq, as_of, own_max: message.own_max(), message: message.into() }
     }
 }
