@@ -88,3 +88,25 @@ def test_a_subscriber_that_stops_reading_delays_nobody_and_misses_nothing(serve)
         assert re.search(r"^tigerchat_edge_lagged_total [1-9]", node.admin("/metrics"), re.MULTILINE)
         receive(stopped, 400)
         assert all(sequences == list(range(1, 401)) for sequences in received.values())
+
+
+@pytest.mark.parametrize("loops", [1, 3])
+def test_600_subscribers_get_events_totals_and_the_deletion_of_their_room(serve, loops):
+    node = serve({"edge.loops": loops, **FOR_CROWDS})
+    host = Chat(f"ws://localhost:{node.port}/v1/ws", node.mint("host"))
+    assert "room_create" in host.call("room_create", room="r", kind="open")
+
+    with Crowd(node.port, [node.tokens["ada"]] * 600) as crowd:
+        crowd.send(lambda _: {"id": 2, "subscribe": {"room": "r", "presence": "none", "reactions": "counts"}})
+        crowd.wait_for(b'"live"')
+
+        sequences = []
+        for number in range(20):
+            seq = host.call("publish", room="r", body=number)["publish"]["seq"]
+            assert "react" in host.call("react", room="r", seq=seq, emoji=f"e{number}")
+            sequences.append(seq.encode())
+        crowd.read_until(lambda: all(b'{"emoji":"e19","count":1}' in member.input for member in crowd.members))
+        assert all(take(member, SEQUENCE) == sequences for member in crowd.members)
+
+        assert "room_delete" in host.call("room_delete", room="r")
+        crowd.wait_for(b'"room_deleted"')

@@ -5,6 +5,7 @@ import types
 import grpc
 import pytest
 
+from clients import Chat
 from relaying import caller, carry, merged, settings
 from servers import NO_RATE_LIMITS, Node, wait_until
 from transports import Grpc, Refused, Rest
@@ -177,3 +178,34 @@ def test_a_webhook_of_dev_has_the_origin(eu, room, dev, receiver, tmp_path):
     origins = [data["event"]["origin"] for data in hooks.wait_for(room, 3)]
     assert [it["region"] for it in origins] == ["eu", "eu", "us"]
     assert origins[1]["id"] == merged(eu.call, room)[0][0]
+
+
+def test_totals_count_a_reaction_from_both_regions_once(eu, us, room):
+    def connect(region, user):
+        client = Chat(f"ws://localhost:{region.node.port}/v1/ws", region.node.mint(user))
+        assert "room_info" in client.call("room_info", room=room, consistency="linearizable")
+        return client
+
+    def react(client, **more):
+        assert "react" in client.call("react", room=room, seq=2, emoji="a", **more)
+
+    def totals_in_us():
+        carry(eu.call, us.call, room)
+        head = us.call("room_info", room=room, consistency="linearizable")["head"]
+        while (summary := reader.push("summary"))["counted"] != head:
+            pass
+        return summary["messages"][0]["reactions"]
+
+    eu.rest.publish(room, "hello", "totals")
+    carry(eu.call, us.call, room)
+    reader = connect(us, "reader")
+    assert "subscribe" in reader.call("subscribe", room=room, reactions="counts")
+
+    ada = connect(eu, "ada")
+    for client in (ada, connect(us, "ada"), connect(eu, "bob")):
+        react(client)
+    assert totals_in_us() == [{"emoji": "a", "count": 2}]
+
+    carry(us.call, eu.call, room)
+    react(ada, remove=True)
+    assert totals_in_us() == [{"emoji": "a", "count": 1}]
