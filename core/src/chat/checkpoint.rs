@@ -246,13 +246,13 @@ fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
     for (id, details) in Details::copies(&chat.forest) {
         require(chat.rooms.has_slot(id) && (chat.has_rows() || details.flags < tables::HAS_MEMBER_ROWS))?;
         RoomKind::from_code(details.kind & !tables::ENCRYPTED)?;
-        require(chat.has_rows() || !details.is_encrypted())?;
+        require(chat.has_rows() || !(details.is_encrypted() || details.has_texts_on_disk()))?;
         let head = chat.room_row(id).head;
         let base = details.base.get();
         require(base < chat.forest.first(number(&chat.forest, id)) && details.others.get() <= head - base)?;
         require(details.last_message.get().max(details.last_erasure.get()) <= head)?;
         require(!details.has(tables::DELETED) || details.as_bytes() == Details::deleted(head).as_bytes())?;
-        let slot = details.settings.get().checked_sub(1);
+        let slot = details.settings_slot();
         require(slot.is_none_or(|slot| slot < chat.forest.slots(SettingsRow::TABLE)))?;
         require(slot.is_none_or(|slot| SettingsRow::copy_of(&chat.forest, slot).room.id() == id))?;
         require(slot.is_some() || !details.has(tables::BY_BYTES))?;
@@ -278,9 +278,13 @@ fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
 fn restore_settings(chat: &mut Chat) -> Result<(), Malformed> {
     for (slot, row) in SettingsRow::copies(&chat.forest) {
         let id = room_of_row(chat, row.room.id())?;
-        require(chat.details(id).settings.get() == slot + 1)?;
+        require(chat.details(id).settings_slot() == Some(slot))?;
         require(row.chunks.iter().all(|chunk| chunk.from.get() <= chat.room_row(id).head))?;
         require(row.title.is_valid() && row.meta.is_valid() && chat.settings.take_at(slot))?;
+
+        if row.is_movable(&chat.forest) {
+            chat.unmoved_texts.insert(id.0);
+        }
     }
     Ok(())
 }

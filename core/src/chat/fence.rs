@@ -125,7 +125,7 @@ impl Chat {
     }
 
     fn retitle(&mut self, id: RoomId, title: &str) {
-        if let Some(slot) = self.details(id).settings.get().checked_sub(1) {
+        if let Some(slot) = self.details(id).settings_slot() {
             SettingsRow::at_mut(&mut self.forest, slot).title = Text::new(title);
         }
     }

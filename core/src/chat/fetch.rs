@@ -18,7 +18,7 @@ use crate::store::rows::{RowTable, Source};
 use crate::wire::chat::Command;
 use crate::wire::codec::Reader;
 use crate::wire::global::GlobalChange;
-use crate::wire::rooms::{Action, Change, DIRECT, Finding, Guarded, Subject};
+use crate::wire::rooms::{Action, Change, DIRECT, Finding, Guarded, KIND_ROOM, Subject};
 
 /// A pass ends after this many commands that lack a block.
 const WAITING_MAX: usize = 24;
@@ -212,8 +212,17 @@ impl Chat {
             (Action::Entry(entry, Change::React { emoji, .. }), _) => {
                 self.fetch_reaction(source, id, &entry, emoji);
             }
+            (Action::Entry(entry, Change::Update(_)), _) => {
+                self.fetch_room_texts(source, id);
+                self.fetch_parent(source, id, &entry);
+            }
             (_, Command::Publish(entry)) => self.fetch_parent(source, id, &entry),
-            (_, Command::Erase(erase)) => self.fetch_erase(source, id, &erase, finding),
+            (_, Command::Erase(erase)) => {
+                self.fetch_erase(source, id, &erase, finding);
+                if matches!(finding, Finding::Entry { kind: KIND_ROOM, .. }) {
+                    self.fetch_room_texts(source, id);
+                }
+            }
             _ => {}
         }
     }

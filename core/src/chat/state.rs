@@ -1,5 +1,6 @@
 //! The state of a shard, and the context in which a command changes it.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::ids::{MessageId, Position, RoomId, Seq};
@@ -51,6 +52,8 @@ pub struct Chat {
     pub(super) cuts: RecentCuts,
     pub(super) fence: Fence,
     pub(super) settings: Slots,
+    /// The slots of the rooms whose settings are [movable](SettingsRow::is_movable).
+    pub(super) unmoved_texts: BTreeSet<u32>,
     pub(super) quotas: QuotaUsage,
     pub(super) stored: StoredBytes,
     /// Each tenant's latest terms for tables and for bytes, sorted. Not part of the state.
@@ -95,6 +98,7 @@ impl Chat {
             changes: Changes::new(&forest),
             cuts: RecentCuts::new(limits.rooms),
             settings: Slots::new(forest.slots(SettingsRow::TABLE)),
+            unmoved_texts: BTreeSet::new(),
             quotas: QuotaUsage::new(limits.rooms),
             stored: StoredBytes::default(),
             latest_terms: Vec::new(),
@@ -134,6 +138,7 @@ impl Chat {
         self.long_names = LongNames::new(forest);
         self.changes = Changes::new(forest);
         self.settings = Slots::new(forest.slots(SettingsRow::TABLE));
+        self.unmoved_texts.clear();
     }
 
     /// The release under which the last op was executed.
@@ -251,6 +256,8 @@ pub(super) enum Step {
     MoveMember(u32),
     /// Moves the edit or reaction in this slot of the legacy table to disk.
     MoveAnnotation(u32),
+    /// Moves the titles and `meta` of some rooms to disk.
+    MoveTexts,
     /// Removes a room of another shard.
     Shed(RoomId),
     /// Counts the removal of a user's unfinished deletion.

@@ -107,6 +107,8 @@ pub(crate) struct Rules {
     pub(crate) remembers_refused_replies: bool,
     /// Every replica packs the rows of its rooms, so the primary budgets less memory for their growth.
     pub(crate) packed_rooms: bool,
+    /// A room's title and `meta` are rows on disk, and a task moves those of earlier releases there.
+    pub(crate) texts_on_disk: bool,
     /// An entry may have a weight, which brings the next checkpoint nearer.
     pub(crate) weighted_entries: bool,
     /// An entry can cut the expired messages of a range of rooms. Before, it cuts those of all.
@@ -173,6 +175,7 @@ impl Rules {
             placement_uses_reserve: release >= 4,
             remembers_refused_replies: release >= 4,
             packed_rooms: release >= 4,
+            texts_on_disk: release >= 4,
             weighted_entries: release >= 4,
             sliced_expiry: release >= 4,
             sector_maps: release >= 4,

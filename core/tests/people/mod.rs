@@ -7,6 +7,7 @@ mod devices;
 mod inbox;
 mod profiles;
 mod reports;
+mod room_texts;
 
 use serde_json::{Value, json};
 

@@ -14,7 +14,8 @@ use tigerchat_core::types::{RELEASE, TenantId};
 use tigerchat_core::wire::chat::{Command, KIND_MESSAGE, Key, OUTCOME, Outcome, Publish};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::rooms::{
-    Action, Capacity, Change, Context, KIND_ROOM, MemberList, Role, RoomCommand, RoomKind, Settings,
+    Action, Capacity, Change, Context, KIND_ROOM, META_MAX, MemberList, Role, RoomCommand, RoomKind,
+    Settings, TITLE_MAX,
 };
 
 const LAYOUT: Layout =
@@ -22,6 +23,7 @@ const LAYOUT: Layout =
 const MEMBERS: u32 = 5;
 const ROOMS_PER_OP: u32 = 64;
 const ROOMS_PER_INTERVAL: u32 = 1024;
+const UUID_BYTES: usize = 36;
 const HOUR_MS: u64 = 3_600_000;
 
 thread_local! {
@@ -80,13 +82,21 @@ struct GrowingShard {
     op: u64,
     now_ms: u64,
     commands: Vec<u8>,
+    name_bytes: usize,
 }
 
 impl GrowingShard {
     fn new(machine: fn(Limits, &Layout) -> Chat) -> Self {
         let mut chat = machine(Limits { rooms: 256, keys: 256, ..Limits::dev() }, &LAYOUT);
         chat.set_release(RELEASE);
-        Self { chat, disk: Payloads::default(), op: 0, now_ms: 1_800_000_000_000, commands: Vec::new() }
+        Self {
+            chat,
+            disk: Payloads::default(),
+            op: 0,
+            now_ms: 1_800_000_000_000,
+            commands: Vec::new(),
+            name_bytes: 12,
+        }
     }
 
     /// Adds a command to the next op. It has the terms of a sole tenant, so that the shard counts bytes.
@@ -139,7 +149,7 @@ impl GrowingShard {
 
     /// Queues a room's creation in round zero, and a member's message in each later round.
     fn queue_entry(&mut self, room: u32, round: u32) {
-        let name = format!("room-{room:07}");
+        let name = format!("{room:0width$}", width = self.name_bytes);
         let users = Vec::from_iter((0..MEMBERS).map(|nth| format!("user-{}", room + nth)));
         let entry = Publish {
             tenant: TenantId(1),
@@ -160,7 +170,8 @@ impl GrowingShard {
         let mut list = Vec::new();
         let members =
             MemberList::encode(users.iter().map(|user| (&**user, Role::Member)), &mut list).unwrap();
-        let settings = Settings { title: Some("Weekend plans"), ..Settings::default() };
+        let text = "x".repeat(META_MAX);
+        let settings = Settings { title: Some(&text[..TITLE_MAX]), meta: Some(&text), ..Settings::default() };
         let change = Change::Create { kind: RoomKind::Private, settings, members };
         self.queue(Action::Entry(Publish { kind: KIND_ROOM, ..entry }, change));
     }
@@ -174,7 +185,7 @@ impl GrowingShard {
         }
     }
 
-    /// Creates private rooms with a title, in which each member writes once, an hour after the previous one.
+    /// Creates private rooms with the longest title and `meta`, in which each member writes once, an hour after the previous one.
     fn with_rooms(mut self, rooms: u32) -> Self {
         self.queue(Action::Grow(Capacity { rooms: 512, ..Capacity::default() }));
         self.execute();
@@ -188,6 +199,7 @@ impl GrowingShard {
 
     /// All memory that the state machine owns, once its last changes are in a checkpoint.
     fn idle_memory(mut self) -> usize {
+        assert_eq!(self.chat.rooms_with_unmoved_texts(), 0);
         (0..3).for_each(|_| self.end_interval());
         let before = FREED.get();
         drop(self.chat);
@@ -199,7 +211,11 @@ impl GrowingShard {
 fn an_idle_private_room_takes_at_most_300_bytes() {
     const FEW: u32 = 4 * ROOMS_PER_INTERVAL;
     const MANY: u32 = 16 * ROOMS_PER_INTERVAL;
-    let memory = |rooms| GrowingShard::new(Chat::packed).with_rooms(rooms).idle_memory();
+    let memory = |rooms| {
+        GrowingShard { name_bytes: UUID_BYTES, ..GrowingShard::new(Chat::packed) }
+            .with_rooms(rooms)
+            .idle_memory()
+    };
 
     let per_room = (memory(MANY) - memory(FEW)) / (MANY - FEW) as usize;
     println!("{per_room} bytes per room");

@@ -57,7 +57,7 @@ fn harness_of_release_with(newest: u32, limits: Limits) -> Harness {
     Harness::on(cluster)
 }
 
-fn upgrade(harness: &mut Harness) {
+pub(crate) fn upgrade(harness: &mut Harness) {
     for at in 0..3 {
         run_release(&mut harness.cluster, at, Releases::OURS.newest);
         harness.pass(1_500);

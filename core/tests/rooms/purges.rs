@@ -16,7 +16,7 @@ pub(crate) const SECRET: &str = "call 555-0100";
 const KEPT: &str = "here to stay";
 pub(crate) const TIME_MS: u64 = 6_000;
 
-fn purging(limits: Limits, release: u32) -> Harness {
+pub(crate) fn purging(limits: Limits, release: u32) -> Harness {
     let mut cluster = Cluster::with_limits(limits);
     cluster.protocol_timeouts.purge = Duration::from_millis(TIME_MS);
     (0..3).for_each(|at| run_release(&mut cluster, at, release));

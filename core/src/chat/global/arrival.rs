@@ -201,6 +201,9 @@ impl Chat {
     /// Passes over an item that the copy has had before, or whose target it lacks.
     fn drop_item(&mut self, id: RoomId, item: &Item<'_>, has_target: bool) -> Result<(), ErrorCode> {
         let kind = item.head.kind;
+        if kind == KIND_ERASURE && self.details(id).has_texts_on_disk() {
+            self.check_row_space(Claim::Reserve)?;
+        }
         if !has_target && matches!(kind, KIND_EDIT | KIND_REACTION | KIND_ERASURE) {
             self.check_row_space(if kind == KIND_ERASURE { Claim::Reserve } else { Claim::Ordinary })?;
             self.put_tombstone(id, item.head.target);

@@ -18,7 +18,7 @@ use crate::chat::rows::erasure_records::ERASURE_RECORD;
 use crate::chat::rows::global::{DELETIONS_MAX, decode_fact, ended_key, latest_key};
 use crate::chat::rows::{Tag, key_of, number_of};
 use crate::chat::state::{Chat, NEVER_FULL};
-use crate::chat::tables::{self, CopyState, GlobalRow, Row as _, records};
+use crate::chat::tables::{self, CopyState, GlobalRow, RoomText, Row as _, records};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
 use crate::store::history::reader::Blocks;
@@ -241,8 +241,9 @@ impl Chat {
 
     /// Adds the members, the settings and the records of erasures from a hash on.
     fn put_state(&self, source: &mut Source<'_>, id: RoomId, from: u64, items: &mut Items) {
-        let settings = tables::settings(&self.forest, id);
-        let settings = settings.as_ref();
+        let has_settings = self.details(id).has_settings();
+        let [title, meta] =
+            RoomText::ALL.map(|field| has_settings.then(|| self.room_text(source, id, field)));
         source.scan(
             &self.forest,
             &concat(&[&[Tag::Version as u8], &id.to_be_bytes()]),
@@ -264,11 +265,7 @@ impl Chat {
                     .zip(value.get(size_of::<EntryId>()..))
                     .and_then(|(key, value)| decode_fact(key, value))
                 {
-                    put_fact(
-                        fact,
-                        [settings.map(|it| it.title.get()), settings.map(|it| it.meta.get()), None],
-                        &mut facts,
-                    );
+                    put_fact(fact, [title.as_deref(), meta.as_deref(), None], &mut facts);
                 }
                 items.put(&Item { head, facts: &facts, ..Item::default() })
             },

@@ -4,6 +4,7 @@ mod hiding;
 pub(super) mod marker_counts;
 mod read_markers;
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::answer::Page;
@@ -13,7 +14,7 @@ use super::messages::annotated::Annotated;
 use super::rows::members::Member;
 use super::rows::messages::Summary;
 use super::tables::records::{self, RoomFields};
-use super::tables::{self, HAS_PARTS};
+use super::tables::{self, HAS_PARTS, RoomText};
 use super::{Chat, NEVER_FULL, history, matches_pattern};
 use crate::machine::Unanswered;
 use crate::pool::Full;
@@ -52,6 +53,7 @@ pub(super) struct InboxQuery<'a> {
 /// A room of the page, with all that comes from rows.
 struct ShownRoom {
     id: RoomId,
+    title: String,
     time: u64,
     state: Membership,
     last: Option<Annotated>,
@@ -123,7 +125,9 @@ pub(super) fn answer(
         let personal = patterns.map(|_| personal(&mut source, id, &state).unwrap_or_default());
         let rest = personal.map(|personal| rest_of(chat, &mut source, id, &personal)).unwrap_or_default();
 
-        let room = ShownRoom { id, time, state, last, rest };
+        let title =
+            if chat.withholds(id) { String::new() } else { chat.room_text(&mut source, id, RoomText::Title) };
+        let room = ShownRoom { id, title, time, state, last, rest };
         if counts_blocks {
             room.add_blocks(chat, &mut needed);
         }
@@ -173,14 +177,11 @@ fn put_rooms(
             last_message(chat, room.id, last, blocks, &mut bytes)?;
         }
 
-        let settings = tables::settings(&chat.forest, room.id);
-        let shown_settings = settings.as_ref().filter(|_| !chat.withholds(room.id));
-
         // The item comes first in the answer, but depends on whether a message was found.
         let item = InboxItem {
             room: tables::room_name(&chat.forest, room.id),
             kind: chat.details(room.id).kind(),
-            title: shown_settings.map_or("", |settings| settings.title.get()),
+            title: &room.title,
             time: room.time,
             state: room.state,
             has_last: !bytes.is_empty(),

@@ -15,7 +15,7 @@ use crate::chat::rows::messages::{ATTACHED, EDITED, ERASED, MENTIONS, REACTED, R
 use crate::chat::rows::notes::ErasingNote;
 use crate::chat::rows::packed::Packed as _;
 use crate::chat::rows::{Claim, Note, key_of};
-use crate::chat::tables::{AnnotationRow, Counters, Row as _, SettingsRow, Text, number};
+use crate::chat::tables::{AnnotationRow, Counters, Row as _, number};
 use crate::chat::{Chat, Done, NEVER_FULL, Turn};
 use crate::errors::ErrorCode;
 use crate::store::forest::Admits;
@@ -271,15 +271,8 @@ impl Chat {
         if kind == KIND_EDIT {
             self.remove_edit(message, position);
         }
-
-        if let Some(slot) = self.details(id).settings.get().checked_sub(1).filter(|_| kind == KIND_ROOM) {
-            let row = SettingsRow::at_mut(&mut self.forest, slot);
-            if fingerprint(row.title.get()) == texts[0] {
-                row.title = Text::new("");
-            }
-            if fingerprint(row.meta.get()) == texts[1] {
-                row.meta = Text::new("");
-            }
+        if kind == KIND_ROOM {
+            self.erase_room_texts(id, texts);
         }
     }
 }

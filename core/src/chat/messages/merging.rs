@@ -9,7 +9,7 @@ use crate::chat::ids::{MessageId, RoomId, Seq};
 use crate::chat::rows::global::{Trace, latest_key, ranked_key};
 use crate::chat::rows::messages::{ERASED, part_key};
 use crate::chat::state::{Chat, Turn};
-use crate::chat::tables::{Row as _, SettingsRow, Text};
+use crate::chat::tables::RoomText;
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
 use crate::wire::chat::{Command, KIND_MESSAGE, Publish};
@@ -127,19 +127,15 @@ impl Chat {
     /// Clears the title and `meta` that an entry has set. They outlive it, so it may have expired. Returns whether there
     /// was any such text.
     pub(in crate::chat) fn retract_texts(&mut self, id: RoomId, entry: EntryId) -> bool {
-        let Some(slot) = self.details(id).settings.get().checked_sub(1) else { return false };
-        let [of_title, of_meta] = self.text_setters(&mut Source::fetched(), id);
-        let mut had_text = false;
-        if of_title == entry {
-            let title = &mut SettingsRow::at_mut(&mut self.forest, slot).title;
-            had_text |= !title.bytes().is_empty();
-            *title = Text::new("");
+        if !self.details(id).has_settings() {
+            return false;
         }
 
-        if of_meta == entry {
-            let meta = &mut SettingsRow::at_mut(&mut self.forest, slot).meta;
-            had_text |= !meta.bytes().is_empty();
-            *meta = Text::new("");
+        let is_its = self.text_setters(&mut Source::fetched(), id).map(|setter| setter == entry);
+        let had_text =
+            RoomText::ALL.into_iter().any(|field| is_its[field as usize] && self.has_room_text(id, field));
+        if is_its.contains(&true) {
+            self.put_room_texts(id, is_its.map(|clears| clears.then_some("")));
         }
         had_text
     }

@@ -12,7 +12,7 @@ use crate::chat::rows::notes::IndexingNote;
 use crate::chat::rows::packed::{Packed as _, packed};
 use crate::chat::rows::{Claim, Note, Tag};
 use crate::chat::state::Phase;
-use crate::chat::tables::{self, records};
+use crate::chat::tables::{RoomText, records};
 use crate::chat::{Chat, NEVER_FULL, Turn, history};
 use crate::errors::ErrorCode;
 use crate::machine::Unanswered;
@@ -178,11 +178,10 @@ impl Chat {
         blocks: &mut dyn Blocks,
         rows: &mut Vec<u8>,
     ) -> Result<(), Unanswered> {
-        let Some(row) = tables::settings(&self.forest, id) else { return Ok(()) };
         let source = &mut Source::new(blocks);
-        for (field, text) in [(0, row.title.get()), (1, row.meta.get())] {
-            let setter = self.row_or_empty(source, &self.room_key(Tag::Setter, id, &[field]));
-            if let Some(setter) = setter.first_chunk().filter(|_| !text.is_empty()) {
+        for field in RoomText::ALL.into_iter().filter(|field| self.has_room_text(id, *field)) {
+            let setter = self.row_or_empty(source, &self.room_key(Tag::Setter, id, &[field as u8]));
+            if let Some(setter) = setter.first_chunk() {
                 let setter = u128::from_be_bytes(*setter);
                 let row = FoundRow {
                     is_title: true,

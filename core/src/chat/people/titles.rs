@@ -4,7 +4,7 @@ use crate::chat::Chat;
 use crate::chat::ids::{Person, RoomId};
 use crate::chat::rows::authors::titled_key;
 use crate::chat::rows::{Claim, Tag};
-use crate::chat::tables::{self, Row as _, SettingsRow, Text};
+use crate::chat::tables::{self, RoomText};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Bytes, Source};
 use crate::wire::people::person_id;
@@ -18,11 +18,12 @@ impl Chat {
         id: RoomId,
         Person { tenant, user }: Person<'_>,
     ) -> [bool; 2] {
-        let row = tables::settings(&self.forest, id).filter(|_| !self.details(id).has(tables::IMMUTABLE));
-        let Some(row) = row else { return [false; 2] };
-        [(0, row.title.get()), (1, row.meta.get())].map(|(field, text)| {
-            let key = self.room_key(Tag::Setter, id, &[field]);
-            !text.is_empty() && self.row(source, &key).is_some_and(|it| *it == person_id(tenant, user))
+        let is_mutable = !self.details(id).has(tables::IMMUTABLE);
+        RoomText::ALL.map(|field| {
+            let key = self.room_key(Tag::Setter, id, &[field as u8]);
+            is_mutable
+                && self.has_room_text(id, field)
+                && self.row(source, &key).is_some_and(|it| *it == person_id(tenant, user))
         })
     }
 
@@ -58,10 +59,7 @@ impl Chat {
 
         let [title, meta] = self.set_by(&mut Source::fetched(), id, Person { tenant, user });
         if title || meta {
-            let slot = self.details(id).settings.get() - 1;
-            let row = SettingsRow::at_mut(&mut self.forest, slot);
-            row.title = if title { Text::new("") } else { row.title };
-            row.meta = if meta { Text::new("") } else { row.meta };
+            self.put_room_texts(id, [title.then_some(""), meta.then_some("")]);
             self.forest.note_removal();
         }
         Ok(())

@@ -51,7 +51,7 @@ impl Markers {
 impl Chat {
     /// Counts an entry's bytes in the newest chunk, and cuts the chunks that exceed the limit.
     pub(in crate::chat) fn trim_bytes(&mut self, id: RoomId, position: u64, bytes: u64) {
-        let slot = self.details(id).settings.get() - 1;
+        let slot = self.details(id).settings_slot().expect("a limit in bytes is in a row of settings");
         let SettingsRow { retain_bytes, chunks, .. } = SettingsRow::at_mut(&mut self.forest, slot);
         let limit = retain_bytes.get();
         let mut has_dropped = false;

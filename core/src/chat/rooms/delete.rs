@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use crate::chat::ids::RoomId;
 use crate::chat::rows::Claim;
-use crate::chat::tables::{self, DeletionRow, Details, Origin, Room, Row as _, SettingsRow, Text};
+use crate::chat::tables::{self, DeletionRow, Details, Origin, Room, Row as _, Text};
 use crate::chat::{Chat, Done, NEVER_FULL, Turn, presence};
 use crate::errors::ErrorCode;
 use crate::wire::rooms::{Role, ShardEvent, Subject};
@@ -93,9 +93,11 @@ impl Chat {
         self.cut(id, room.head + 1);
         self.forget_retention(id);
 
-        if let Some(slot) = self.details(id).settings.get().checked_sub(1) {
-            self.settings.release(slot);
-            SettingsRow::clear(&mut self.forest, slot);
+        self.free_settings_row(id);
+        if self.details(id).has_texts_on_disk() {
+            // If all entries had expired, there was no cut that asks for a sweep and a purge.
+            self.forest.rows.drop_removed_text();
+            self.forest.note_removal();
         }
 
         self.quotas.forget_threads(tenant, id);

@@ -10,7 +10,7 @@ use zerocopy::IntoBytes as _;
 use super::Chat;
 use super::answer::Page;
 use super::ids::RoomId;
-use super::tables::{self};
+use super::tables::{self, RoomText};
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::codec::Put as _;
@@ -34,12 +34,13 @@ pub(super) fn info(
     let row = row.as_ref();
     let is_unconfirmed = tables::global(&chat.forest, id)
         .is_some_and(|it| it.state().has(tables::CopyState::MADE_IMMUTABLE) && it.awaits_immutable());
-    let texts = row.filter(|_| !chat.withholds(id));
+    let shows_texts = details.has_settings() && !chat.withholds(id);
+    let [title, meta] = RoomText::ALL.map(|field| shows_texts.then(|| chat.room_text(source, id, field)));
     let settings = Settings {
-        title: texts.map(|row| row.title.get()),
-        meta: texts.map(|row| row.meta.get()),
+        title: title.as_deref(),
+        meta: meta.as_deref(),
         slow_s: Some(details.slow_s.get()),
-        retain_bytes: row.map(|row| row.retain_bytes.get()),
+        retain_bytes: details.has_settings().then(|| row.map_or(0, |row| row.retain_bytes.get())),
         retain_until_read: Some(details.has(tables::UNTIL_READ)),
         is_immutable: details.has(tables::IMMUTABLE) && !is_unconfirmed,
     };

@@ -7,7 +7,7 @@ use zerocopy::FromZeros as _;
 use crate::chat::ids::{RoomId, StoredRoom};
 use crate::chat::rows::Tag;
 use crate::chat::rows::members::Guests;
-use crate::chat::tables::{self, CopyState, Details, Row as _, SettingsRow, Text};
+use crate::chat::tables::{self, CopyState, Details, RoomText, Row as _, SettingsRow};
 use crate::chat::{Chat, Refusal, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
@@ -75,8 +75,9 @@ impl Chat {
         let details = self.details(id);
         let row = tables::settings(&self.forest, id);
         let row = row.as_ref();
-        wanted.title.is_none_or(|title| title == row.map_or("", |row| row.title.get()))
-            && wanted.meta.is_none_or(|meta| meta == row.map_or("", |row| row.meta.get()))
+        let text = |field| self.room_text(&mut Source::fetched(), id, field);
+        wanted.title.is_none_or(|title| title == text(RoomText::Title))
+            && wanted.meta.is_none_or(|meta| meta == text(RoomText::Meta))
             && wanted.slow_s.is_none_or(|seconds| seconds == details.slow_s.get())
             && wanted.retain_bytes.is_none_or(|bytes| bytes == row.map_or(0, |row| row.retain_bytes.get()))
             && wanted.retain_until_read.is_none_or(|is_on| is_on == details.has(tables::UNTIL_READ))
@@ -100,7 +101,7 @@ impl Chat {
             return Err(ErrorCode::RoomImmutable);
         }
 
-        let lacks_row = needs_row(settings) && details.settings.get() == 0;
+        let lacks_row = needs_row(settings) && details.settings_slot().is_none();
         if lacks_row && self.settings.is_full() { Err(ErrorCode::TooManyRooms) } else { Ok(()) }
     }
 
@@ -126,10 +127,10 @@ impl Chat {
     }
 
     pub(in crate::chat) fn put_settings(&mut self, turn: Turn, id: RoomId, settings: &Settings<'_>) {
-        if needs_row(settings) && self.details(id).settings == 0 {
+        if needs_row(settings) && self.details(id).settings_slot().is_none() {
             let slot = self.settings.take();
             SettingsRow::at_mut(&mut self.forest, slot).room = StoredRoom::of(id);
-            Details::at_mut(&mut self.forest, id).settings = (slot + 1).into();
+            Details::at_mut(&mut self.forest, id).set_settings_slot(Some(slot));
         }
 
         if settings.is_immutable {
@@ -145,15 +146,14 @@ impl Chat {
         details.set(tables::UNTIL_READ, until_read.unwrap_or(details.has(tables::UNTIL_READ)));
         details.set(tables::BY_BYTES, retain_bytes.map_or(details.has(tables::BY_BYTES), |bytes| bytes > 0));
 
-        if let Some(slot) = details.settings.get().checked_sub(1) {
+        if let Some(slot) = details.settings_slot() {
             let row = SettingsRow::at_mut(&mut self.forest, slot);
-            row.title = settings.title.map_or(row.title, Text::new);
-            row.meta = settings.meta.map_or(row.meta, Text::new);
             row.retain_bytes = retain_bytes.map_or(row.retain_bytes, Into::into);
             if retain_bytes == Some(0) {
                 row.chunks.zero();
             }
         }
+        self.put_room_texts(id, [settings.title, settings.meta]);
 
         if settings.slow_s.is_some() {
             self.sweep_guests(turn, id, Guests::All);

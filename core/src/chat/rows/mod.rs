@@ -14,6 +14,7 @@ pub(super) mod new_rows;
 pub(super) mod notes;
 pub(super) mod packed;
 pub(super) mod people;
+mod texts;
 mod threads;
 mod withheld;
 
@@ -97,6 +98,8 @@ pub(super) enum Tag {
     Emoji = TEXT,
     /// A piece of a profile's field.
     Profile = TEXT + 1,
+    /// A piece of a room's title or `meta`.
+    RoomText = TEXT + 2,
 }
 
 /// The first byte of a note's key.

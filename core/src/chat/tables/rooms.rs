@@ -14,6 +14,7 @@ use super::{Hash, Index, Mark, NAMES, Name, RETENTION, ROOMS, RULES, Row as _, T
 use crate::chat::ids::{RoomId, StoredRoom};
 use crate::prefetch::prefetch;
 use crate::shard::limits::Limits;
+use crate::shard::map::SYSTEM;
 use crate::store::forest::Forest;
 use crate::store::sector::is_zero;
 use crate::types::TenantId;
@@ -293,14 +294,40 @@ pub(crate) const HAS_PARTS: u8 = 128;
 /// It is added to the kind of an end-to-end encrypted room.
 pub(crate) const ENCRYPTED: u8 = 128;
 
+/// The bytes of a text that one row on disk holds.
+pub(crate) const PIECE_BYTES: usize = 232;
+/// The parts of [`Details::settings`].
+const SLOT_MASK: u32 = (1 << 26) - 1;
+const TITLE_PIECES_MASK: u32 = 7 << 26;
+const META_PIECES_MASK: u32 = 7 << 29;
+const _: () = assert!(META_MAX.div_ceil(PIECE_BYTES) <= 7 && super::TABLE_MAX <= SLOT_MASK);
+
+/// One of a room's two texts. The numbers are stored in keys.
+#[derive(Clone, Copy)]
+pub(crate) enum RoomText {
+    Title = 0,
+    Meta = 1,
+}
+
+impl RoomText {
+    pub(crate) const ALL: [Self; 2] = [Self::Title, Self::Meta];
+
+    fn pieces_mask(self) -> u32 {
+        match self {
+            Self::Title => TITLE_PIECES_MASK,
+            Self::Meta => META_PIECES_MASK,
+        }
+    }
+}
+
 /// A room's second row. All zeros is an open room that has only messages.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct Details {
     pub(crate) kind: u8,
     pub(crate) flags: u8,
-    /// The slot of its [`SettingsRow`] plus one, or zero.
-    pub(crate) settings: U32,
+    /// The slot of its [`SettingsRow`] plus one, or zero. The highest bits count the pieces of its texts on disk.
+    settings: U32,
     /// The number of its rows in the table of members.
     pub(crate) members: U32,
     pub(crate) slow_s: U32,
@@ -323,6 +350,34 @@ impl Details {
 
     pub(crate) fn has(&self, flag: u8) -> bool {
         self.flags & flag != 0
+    }
+
+    pub(crate) fn settings_slot(&self) -> Option<u32> {
+        (self.settings.get() & SLOT_MASK).checked_sub(1)
+    }
+
+    pub(crate) fn set_settings_slot(&mut self, slot: Option<u32>) {
+        self.settings.set((self.settings.get() & !SLOT_MASK) | slot.map_or(0, |slot| slot + 1));
+    }
+
+    /// The number of rows on disk that hold a text.
+    pub(crate) fn pieces(&self, field: RoomText) -> u8 {
+        let mask = field.pieces_mask();
+        ((self.settings.get() & mask) >> mask.trailing_zeros()) as u8
+    }
+
+    pub(crate) fn set_pieces(&mut self, field: RoomText, pieces: u8) {
+        let mask = field.pieces_mask();
+        self.settings.set((self.settings.get() & !mask) | (u32::from(pieces) << mask.trailing_zeros()));
+    }
+
+    pub(crate) fn has_texts_on_disk(&self) -> bool {
+        self.settings.get() > SLOT_MASK
+    }
+
+    /// Whether the room has a [`SettingsRow`], or texts on disk.
+    pub(crate) fn has_settings(&self) -> bool {
+        self.settings != 0
     }
 
     pub(crate) fn has_members(&self) -> bool {
@@ -373,6 +428,30 @@ pub(crate) struct SettingsRow {
     pub(crate) meta: Text<META_MAX>,
 }
 
+impl SettingsRow {
+    /// A text, unless it is on disk.
+    pub(crate) fn text(&self, field: RoomText) -> &str {
+        match field {
+            RoomText::Title => self.title.get(),
+            RoomText::Meta => self.meta.get(),
+        }
+    }
+
+    pub(crate) fn set_text(&mut self, field: RoomText, text: &str) {
+        match field {
+            RoomText::Title => self.title = Text::new(text),
+            RoomText::Meta => self.meta = Text::new(text),
+        }
+    }
+
+    /// Whether the row has texts that belong on disk, or is no longer needed. The system's rooms keep their texts here,
+    /// because any command may read the title that names a tenant's buckets.
+    pub(crate) fn is_movable(&self, forest: &Forest) -> bool {
+        let has_text = !self.title.bytes().is_empty() || !self.meta.bytes().is_empty();
+        (has_text || self.retain_bytes == 0) && room(forest, self.room.id()).tenant != SYSTEM
+    }
+}
+
 /// A room's details, also in a shard without that table.
 pub(crate) fn details(forest: &Forest, id: RoomId) -> Details {
     if forest.slots(Details::TABLE) > 0 { Details::copy_of(forest, id) } else { Details::new_zeroed() }
@@ -394,7 +473,7 @@ pub(crate) fn base(forest: &Forest, id: RoomId) -> u64 {
 }
 
 pub(crate) fn settings(forest: &Forest, id: RoomId) -> Option<SettingsRow> {
-    details(forest, id).settings.get().checked_sub(1).map(|slot| SettingsRow::copy_of(forest, slot))
+    details(forest, id).settings_slot().map(|slot| SettingsRow::copy_of(forest, slot))
 }
 
 /// The user whose quota a room counts against, or the empty name.

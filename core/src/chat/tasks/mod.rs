@@ -32,6 +32,7 @@ impl Chat {
 
         self.has_rows()
             && (others
+                || self.has_texts_to_move()
                 || (can_write
                     && (has(Note::Erasing)
                         || self.fence.is_shedding
@@ -65,6 +66,11 @@ impl Chat {
             }
         }
 
+        // This step chooses its rooms when it runs, and takes only the space that the other steps have left.
+        if self.has_texts_to_move() {
+            steps.push(Step::MoveTexts);
+        }
+
         source.check()?;
         Ok(steps)
     }
@@ -88,6 +94,7 @@ impl Chat {
                 Step::EndShedding => self.end_shedding(),
                 Step::MoveMember(slot) => self.move_member(*slot),
                 Step::MoveAnnotation(slot) => self.move_annotation(*slot),
+                Step::MoveTexts => self.move_some_texts(),
             }
             if self.has_missed() {
                 // A task's progress is stored after its steps, so the next op plans the remaining steps again.
