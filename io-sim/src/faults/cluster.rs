@@ -348,10 +348,7 @@ impl Setup {
         first: Option<ReplicaId>,
     ) -> AgentConfig {
         let listed = (0..self.nodes.len()).filter(|other| !self.is_late(*other) || *other == place);
-        let mut limits = Limits { keys: 256, ..Limits::tiny() };
-        if self.nodes.len() >= usize::from(super::large::EDGES_MIN) {
-            limits.body_max = Limits::default().body_max;
-        }
+        let limits = Limits { keys: 256, body_max: shard.limits.body_max, ..Limits::tiny() };
         let directory = ShardConfig { sessions: 4, limits, ..shard.clone() };
         AgentConfig {
             cluster: shard.cluster,

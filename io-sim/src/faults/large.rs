@@ -15,7 +15,7 @@ use super::{Drawn, Plan, Shape, Work};
 use crate::world::random::ALWAYS;
 
 /// No other run has this many edges.
-pub(super) const EDGES_MIN: u8 = 20;
+const EDGES_MIN: u8 = 20;
 /// The most edges of an ordinary run with one shard.
 const ORDINARY_EDGES: u64 = 3;
 const ROOM_EDGES: u8 = 200;

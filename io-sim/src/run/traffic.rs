@@ -18,7 +18,7 @@ use crate::world::network::Place;
 use crate::world::routing::is_for_agent;
 
 /// The time in which edges register, dead edges' leases expire, and shards become idle.
-const WARM_UP_S: u64 = 8;
+const WARM_UP_S: u64 = 12;
 /// The length of one measurement.
 const WINDOW_S: u64 = 4;
 const MESSAGES_PER_S: u32 = 10;

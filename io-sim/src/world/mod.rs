@@ -249,6 +249,8 @@ impl<'a> World<'a> {
         }
         if drawn.is_large() {
             config.limits.present = crate::faults::large::PRESENT;
+            // The first shard stores the directory's first entry, which lists all nodes.
+            config.limits.body_max = tigerchat_core::wire::chat::BODY_MAX as u32;
         }
         config
     }

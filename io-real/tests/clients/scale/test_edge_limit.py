@@ -46,7 +46,7 @@ def test_a_shard_without_a_free_session_takes_another_edge_after_its_limit_is_ra
         edge.wait()
         bob = Chat(f"ws://127.0.0.1:{edge.port}/v1/ws", node.mint("bob")).join("general")
         assert "publish" in bob.call("publish", room="general", body="hello")
-        assert ada.push("message")["body"] == "hello"
+        assert ada.push("event")["body"] == "hello"
 
         node.process.kill()
         node.process.wait()
