@@ -15,9 +15,9 @@ pub(crate) type RestOffers = BTreeMap<Place, BTreeMap<u64, RestOffer>>;
 
 pub(crate) struct RestOffer {
     pong: FrameHeader,
-    /// The idle heartbeats that have had a later commit than the pong. Unlike a time, this does not grow during a pause.
+    /// The heartbeats since a later op was executed, at most one per ping interval. Unlike a time, this ignores pauses.
     heartbeats: u32,
-    counted_at: Instant,
+    counts_from: Instant,
 }
 
 impl World<'_> {
@@ -28,25 +28,29 @@ impl World<'_> {
                 let offers = self.cluster.rest_offers.entry(place).or_default();
                 // Only the primary names the session.
                 if header.flags.get() & MAY_REST != 0 && header.session() != 0 {
-                    offers.insert(edge.0, RestOffer { pong: *header, heartbeats: 0, counted_at: self.now });
+                    offers.insert(edge.0, RestOffer { pong: *header, heartbeats: 0, counts_from: self.now });
                 } else {
                     offers.remove(&edge.0);
                 }
             }
-            (Command::Commit, _) if header.flags.get() != 0 => self.count_idle_heartbeat(place, header),
+            (Command::Commit, _) => self.count_heartbeat(place, header),
             _ => {}
         }
     }
 
-    fn count_idle_heartbeat(&mut self, place: Place, heartbeat: &FrameHeader) {
-        let Some(offers) = self.cluster.rest_offers.get_mut(&place) else { return };
+    fn count_heartbeat(&mut self, place: Place, heartbeat: &FrameHeader) {
+        if self.cluster.rest_offers.get(&place).is_none_or(BTreeMap::is_empty) {
+            return;
+        }
+        let Some(executed) = self.view_of(place).map(|state| state.commit) else { return };
+
+        let offers = self.cluster.rest_offers.entry(place).or_default();
         offers.retain(|_, it| it.pong.incarnation == heartbeat.incarnation && it.pong.view == heartbeat.view);
 
         let mut heartbeats = 0;
         for offer in offers.values_mut() {
-            // Each backup gets a copy at the same time.
-            if offer.pong.commit.get() < heartbeat.commit.get() && offer.counted_at < self.now {
-                offer.counted_at = self.now;
+            if offer.pong.commit.get() < executed && offer.counts_from <= self.now {
+                offer.counts_from = self.now.after(self.drawn.shape.ping);
                 offer.heartbeats += 1;
                 heartbeats = heartbeats.max(offer.heartbeats);
             }

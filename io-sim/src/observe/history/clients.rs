@@ -227,7 +227,7 @@ pub enum ClientEvent {
         size: usize,
         slices: Vec<TracedSlice>,
     },
-    /// A primary has committed, and has sent this many idle heartbeats since, without ending a rest that it had offered.
+    /// A primary has committed, and has sent this many heartbeats a ping interval apart, without ending a rest.
     #[doc(hidden)]
     RestOutdated {
         heartbeats: u32,
@@ -309,7 +309,7 @@ impl fmt::Display for ClientEvent {
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),
             Self::RestOutdated { heartbeats } => {
-                write!(f, "an edge still rests {heartbeats} idle heartbeats after a commit")
+                write!(f, "an edge still rests {heartbeats} spaced heartbeats after a commit")
             }
             Self::IdleFailover { detection } => {
                 write!(f, "the idle shard has missed its primary for {detection:?}")

@@ -34,8 +34,8 @@ impl Checker for Idle {
                     detection.as_millis()
                 ),
             ),
-            // After a pause, the first heartbeat may precede the notification in the same turn.
-            ClientEvent::RestOutdated { heartbeats: 2.. } => violated(NAME, event.to_string()),
+            // The second heartbeat may precede the notification in the same turn.
+            ClientEvent::RestOutdated { heartbeats: 3.. } => violated(NAME, event.to_string()),
             _ => Ok(()),
         }
     }
@@ -49,10 +49,10 @@ mod tests {
     #[test]
     fn h51_a_rest_that_outlasts_a_commit_is_found() {
         let mut case = Case::valid();
-        case.push_client(ClientEvent::RestOutdated { heartbeats: 1 });
-        assert_eq!(case.violations(), [""; 0]);
         case.push_client(ClientEvent::RestOutdated { heartbeats: 2 });
-        case.violates::<Idle>("an edge still rests 2 idle heartbeats after a commit");
+        assert_eq!(case.violations(), [""; 0]);
+        case.push_client(ClientEvent::RestOutdated { heartbeats: 3 });
+        case.violates::<Idle>("an edge still rests 3 spaced heartbeats after a commit");
     }
 
     #[test]
