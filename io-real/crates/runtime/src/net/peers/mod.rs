@@ -20,6 +20,7 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::link::{Rejection, Upkeep};
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, ClusterId, Instant as Mono, ReplicaId, ShardId};
+use tigerchat_core::vsr::edges::limit::EDGES_MAX;
 use tigerchat_core::wire::frame::Frame;
 
 use super::control::Supervisor;
@@ -39,8 +40,10 @@ pub const WAITING_MAX: usize = 512;
 const SHARE: usize = 16;
 /// Incoming connections that have not finished their handshake. Beyond this, the oldest is closed.
 const HANDSHAKES_MAX: usize = 64;
-/// Links of one node. Only operators have several. Beyond this, the oldest is closed.
+/// Links of one operator, or of a node without an edge. Beyond this, the oldest is closed.
 const NODE_LINKS_MAX: usize = 64;
+/// The same for a node with an edge. All edges of a shard may share one name, and some may be replacing others.
+const EDGE_LINKS_MAX: usize = EDGES_MAX as usize + NODE_LINKS_MAX;
 /// Links of all nodes. It matters only for plain links, which have no node.
 const LINKS_MAX: usize = 4096;
 /// Connections that are accepted in one turn.
@@ -364,6 +367,9 @@ impl Peers {
             }
             peer.name.clone()
         });
+        let has_edge = link.peer().is_some_and(|(peer, _)| peer.grant.edge);
+        let links_max = if has_edge { EDGE_LINKS_MAX } else { NODE_LINKS_MAX };
+
         let replaced: Vec<usize> =
             new.iter().filter_map(|address| self.routes.insert(*address, token)).collect();
         replaced.into_iter().for_each(|old| self.close(old, &LinkError::Replaced));
@@ -371,7 +377,7 @@ impl Peers {
         self.greet(token);
         if let Some(node) = node {
             let is_same_node = |link: &Link| link.peer().is_some_and(|(peer, _)| peer.name == node);
-            self.limit(NODE_LINKS_MAX, is_same_node, &LinkError::Replaced);
+            self.limit(links_max, is_same_node, &LinkError::Replaced);
         }
     }
 

@@ -149,6 +149,24 @@ fn an_edge_that_votes_or_changes_membership_is_disconnected() {
 }
 
 #[test]
+fn more_than_64_edges_with_one_name_keep_their_links() {
+    let mut b = node_b();
+    let shared = Arc::new(credentials("e", 3, nodes()));
+
+    let mut edges = Vec::new();
+    for number in 0..=NODE_LINKS_MAX {
+        let nonce = EdgeNonce([number as u8; 16]);
+        let address = Address::Edge(nonce.edge_id("e"));
+        let identity = Identity { credentials: Some(Arc::clone(&shared)), edge: Some(nonce) };
+        let mut edge = Side::new(address, to_b(&b), identity);
+
+        b.until(&mut [&mut edge], |side| side.reaches(address));
+        edges.push(edge);
+    }
+    assert_eq!(b.peers.routes.len(), edges.len());
+}
+
+#[test]
 fn a_reload_keeps_links_until_their_key_is_removed() {
     let (mut a, mut b) = linked();
     let targets = to_b(&b);
