@@ -60,6 +60,24 @@ fn h17_resting_sessions_keep_their_leases_their_feeds_and_the_view() {
 }
 
 #[test]
+fn a_rest_does_not_shorten_the_outage_that_a_session_survives() {
+    let mut nodes = with_room();
+    nodes.rest(1_990);
+    let before = nodes.shard(1).replica(0).sessions().clone();
+
+    nodes.cut_off = Some(EDGE_ONLY);
+    nodes.pass(4_400);
+    nodes.cut_off = None;
+    nodes.rest(100);
+    assert_eq!(*nodes.shard(1).replica(0).sessions(), before);
+
+    // The rest, the lease, and one period of the primary's check.
+    nodes.cut_off = Some(EDGE_ONLY);
+    nodes.pass(2_000 + 5_000 + 1_250);
+    assert_eq!(nodes.shard(1).replica(0).sessions().iter().count(), before.iter().count() - 1);
+}
+
+#[test]
 fn publishes_and_linearizable_reads_never_wait_for_routine_frames() {
     let mut nodes = with_room();
     for phase in PHASES {

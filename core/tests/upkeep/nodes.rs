@@ -41,6 +41,8 @@ pub(super) struct Nodes {
     pub(super) users: Vec<User>,
     /// The replicas behave like those of version 0.1.2, which ignore the flag of a routine ping.
     pub(super) has_old_replicas: bool,
+    /// The node whose frames are lost, in both directions.
+    pub(super) cut_off: Option<usize>,
     /// The replica of shard 1 to which each edge has last sent a follow request.
     pub(super) followed: [usize; NODES],
     work: [Work; NODES],
@@ -99,6 +101,7 @@ impl Nodes {
             harness,
             users,
             has_old_replicas: false,
+            cut_off: None,
             followed: [0; NODES],
             work: Default::default(),
             outboxes: Default::default(),
@@ -201,6 +204,9 @@ impl Nodes {
         let node = node_of(frame.header.from());
         if node == node_of(frame.header.to()) {
             return self.deliver(frame);
+        }
+        if self.cut_off.is_some_and(|it| it == node || it == node_of(frame.header.to())) {
+            return;
         }
 
         self.outboxes[node].upkeep.on_queued(&frame.header);

@@ -6,7 +6,7 @@
 use super::sessions::Session;
 use crate::io::Effects;
 use crate::machine::Machine;
-use crate::types::EdgeId;
+use crate::types::{EdgeId, Instant};
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::log::pipeline::Pending;
 use crate::vsr::replica::{Replica, Timer};
@@ -37,6 +37,13 @@ impl<M: Machine> Replica<M> {
     ) {
         self.mark(Mark::SessionRefused);
         self.send_eviction(edge, (0, SESSIONS_FULL), asked, effects);
+    }
+
+    /// Counts the edge's silence from `start`, if it has a session.
+    pub(super) fn renew_lease(&mut self, edge: EdgeId, start: Instant) {
+        if let Some(last_seen) = self.edges.last_seen.iter_mut().find(|(client, _)| *client == edge.0) {
+            last_seen.1 = start;
+        }
     }
 
     /// Handles the loss of an edge's connection. The edge has at most half a lease to reconnect.

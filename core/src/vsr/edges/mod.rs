@@ -27,7 +27,7 @@ use crate::wire::frame::{Command, Frame};
 /// Local state about edges, in addition to their replicated sessions.
 #[derive(Debug, Default)]
 pub(super) struct Edges {
-    /// Primary: when each session's edge was last seen.
+    /// Primary: when each session's edge was last seen, or when the rest that it was offered ends.
     pub(super) last_seen: Vec<(u64, Instant)>,
     /// Primary: this view has been announced to the edges.
     pub(super) announced: bool,
@@ -91,10 +91,7 @@ impl<M: Machine> Replica<M> {
 
     pub(super) fn on_ping_client(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
         if self.is_primary() {
-            let now = self.now.mono;
-            if let Some(last_seen) = self.edges.last_seen.iter_mut().find(|(client, _)| *client == edge.0) {
-                last_seen.1 = now;
-            }
+            self.renew_lease(edge, self.now.mono);
             let session = frame.header.session();
             let known = self.sessions.of_client(edge.0).is_some_and(|one| one.session == session);
             // A relaying backup may have executed the registration, and answered it, before we did.
@@ -133,7 +130,7 @@ impl<M: Machine> Replica<M> {
         frame.header.op = self.journal.head.into();
         frame.header.commit = self.commit_min().into();
         frame.header.set_primary(self.primary_of(self.view));
-        frame.header.flags = (self.pong_client_flags() | self.offer_rest(&to.header)).into();
+        frame.header.flags = (self.pong_client_flags() | self.offer_rest(edge, &to.header)).into();
         if self.is_primary() {
             frame.header.set_session(self.sessions.of_client(edge.0).map_or(0, |session| session.session));
         }

@@ -5,6 +5,7 @@
 
 use crate::link::Upkeep;
 use crate::machine::Machine;
+use crate::types::EdgeId;
 use crate::vsr::replica::Replica;
 use crate::wire::flags::ping_client;
 use crate::wire::flags::pong_client::{MAY_REST, ROUTINE};
@@ -12,12 +13,12 @@ use crate::wire::frame::{Command, FrameHeader};
 
 impl<M: Machine> Replica<M> {
     /// Offers a rest if `asked` is a routine renewal and the shard is idle. Returns the additional flags of the pong.
-    pub(super) fn offer_rest(&mut self, asked: &FrameHeader) -> u16 {
+    pub(super) fn offer_rest(&mut self, edge: EdgeId, asked: &FrameHeader) -> u16 {
         if asked.command() != Command::PingClient || asked.flags.get() & ping_client::ROUTINE == 0 {
             return 0;
         }
 
-        // A full shard evicts a session after half a lease, which one late renewal would exceed.
+        // A full shard must soon find a silent session to evict, and short leases ask for fast detection too.
         let lease = self.timeouts.session_lease.min(self.protocol_timeouts.follow_lease);
         if !self.is_idle() || self.sessions.is_full() || lease <= Upkeep::CYCLE * 2 {
             return ROUTINE;
@@ -26,6 +27,9 @@ impl<M: Machine> Replica<M> {
         if self.is_primary() {
             let commit = self.commit_min();
             self.edges.rest_offered_at.get_or_insert(commit);
+
+            // The rest is not silence. Otherwise a shorter outage would end the presence of the edge's users.
+            self.renew_lease(edge, self.now.mono.after(Upkeep::CYCLE));
         }
         ROUTINE | MAY_REST
     }
