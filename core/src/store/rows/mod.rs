@@ -1,5 +1,5 @@
 //! Rows on disk: values by byte keys, in two LSM trees that share the grid with history. One has the rows with users'
-//! text, so that it is small enough to be rewritten after an erasure. See `docs/internals/storage/rows.md`.
+//! text, so that only this one is rewritten after an erasure. See `docs/internals/storage/rows.md`.
 //!
 //! Invariant: a row that has outlived its [`Life`] is invisible at once. It therefore makes no difference to any reader
 //! whether a checkpoint has dropped it yet (I68).
