@@ -71,8 +71,12 @@ impl Fanout<'_> {
         let chosen: Vec<ConnectionId> =
             subscribers.filter(|id| self.connections[id].user().is_some_and(is_chosen)).collect();
 
-        // The queued entries precede the event.
-        self.deliver_queued(at, &chosen);
+        // The queued entries precede the event. A backlog for a whole large room is too much for one turn.
+        let ends_large_room = error == ErrorCode::RoomDeleted && chosen.len() > self.env.slicing.size;
+        if !ends_large_room || self.queued_size(at) <= self.burst_max() {
+            self.deliver_queued(at, &chosen);
+        }
+
         for connection in chosen {
             let Some(subscription) = self.connections.subscription(connection, at) else { continue };
             if !subscription.is_open() {

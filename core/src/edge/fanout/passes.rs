@@ -1,8 +1,8 @@
 //! Fan-out to a room with more subscribers than one slice. Its entries, presence changes and signals wait in *batches*. A
 //! *pass* gives the oldest batch to the room's subscribers, one slice at a time, and rooms take turns (I125).
 //!
-//! Invariant: every entry that a live subscriber lacks is in a batch that is still to visit it. A subscription becomes live only
-//! after the last entry of the feed, so it needs no pass that has already begun.
+//! Invariant: every entry that a live subscriber lacks is in a batch that is still to visit it, or precedes an entry of such a batch.
+//! A subscription becomes live only after the last entry of the feed, so it needs no pass that has already begun.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -111,9 +111,17 @@ impl Fanout<'_> {
 
     /// Whether a room has more queued entries than a subscriber can take at once.
     pub(super) fn has_backlog(&self, at: usize) -> bool {
-        let Some(queue) = self.rooms.queue(at) else { return false };
-        let size: usize = queue.batches.iter().map(|batch| batch.entries.size()).sum();
-        size > self.env.config.limits.send_queue as usize
+        self.queued_size(at) > self.env.config.limits.send_queue as usize
+    }
+
+    /// The estimated bytes of the pushes of a room's queued entries.
+    pub(super) fn queued_size(&self, at: usize) -> usize {
+        self.rooms.queue(at).map_or(0, |queue| queue.batches.iter().map(|batch| batch.entries.size()).sum())
+    }
+
+    /// A subscriber gets a batch in one visit, so the batch must fit into its send queue.
+    fn batch_max(&self) -> usize {
+        self.env.config.limits.send_queue as usize / 2
     }
 
     /// Whether a room keeps getting entries faster than the edge can deliver them.
@@ -132,24 +140,24 @@ impl Fanout<'_> {
 
     pub(super) fn queue_entry(&mut self, at: usize, entry: &Entry<'_>, op: u64) {
         let burst_max = self.burst_max();
-        self.open_batch(at).entries.push(entry, op, burst_max);
+        let batch_max = self.batch_max();
+        let entries = &mut self.open_batch(at).entries;
+        if entries.size() >= batch_max {
+            // The room is overloaded. Each subscriber finds the gap in its slice, and catches up from history.
+            *entries = QueuedEntries::default();
+        }
+        entries.push(entry, op, burst_max);
     }
 
-    /// The batch that takes a room's next output.
+    /// The batch that takes a room's next output. An overloaded room gets no further batch, so its last one may be full.
     pub(super) fn open_batch(&mut self, at: usize) -> &mut Batch {
-        if self.is_overloaded(at) {
-            // This slows the senders down, and is cheaper than a catch-up of every subscriber.
-            self.continue_pass(at, usize::MAX);
-        }
-
         let queue = self.rooms.get_mut(at).expect("it has subscribers").queue.get_or_insert_default();
         if queue.batches.is_empty() {
             let due = queue.due;
             self.rooms.passes.rooms.push_back(WaitingRoom { at, due });
         }
 
-        // A subscriber gets a batch in one visit, so the batch must fit into its send queue.
-        let bytes_max = self.env.config.limits.send_queue as usize / 2;
+        let bytes_max = if self.is_overloaded(at) { usize::MAX } else { self.batch_max() };
         let queue = self.rooms.get_mut(at).and_then(|room| room.queue.as_mut()).expect("inserted");
         if queue.batches.back().is_none_or(|batch| batch.is_frozen || batch.entries.size() >= bytes_max) {
             queue.batches.push_back(core::mem::take(&mut queue.spare));

@@ -129,17 +129,34 @@ fn h52_a_room_that_shrinks_during_a_pass_keeps_its_order() {
 }
 
 #[test]
-fn a_full_queue_delivers_its_oldest_entries_at_once() {
+fn h55_an_overloaded_room_stays_in_slices_and_loses_no_entry() {
     let mut hall = Hall::new();
-    hall.harness.edge(1).set_slice_pause(Duration::from_secs(60));
+    hall.harness.edge(1).set_slice_pause(Duration::from_secs(2));
     for number in 0..100 {
         hall.publish(&number.to_string());
     }
+    assert_eq!(hall.bodies(MEMBERS - 1), json!([]));
 
-    let bodies = hall.bodies(MEMBERS - 1);
-    let count = bodies.as_array().unwrap().len();
-    assert!((1..100).contains(&count), "{count}");
-    assert_eq!(bodies, (0..count).map(|number| number.to_string()).collect::<Value>());
+    hall.harness.edge(1).set_slice_pause(Duration::from_millis(1));
+    hall.harness.pass(3_000);
+    for member in 0..MEMBERS {
+        assert_eq!(hall.bodies(member), (0..100).map(|number| number.to_string()).collect::<Value>());
+    }
+    assert!(hall.harness.edge(1).stats().lagged >= MEMBERS as u64, "the queue is bounded");
+}
+
+#[test]
+fn h55_a_deletion_delivers_a_last_message_but_no_backlog() {
+    for (messages, expected) in [(1, json!(["text"])), (20, json!([]))] {
+        let mut hall = Hall::new();
+        hall.harness.edge(1).set_slice_pause(Duration::from_secs(2));
+        hall.ada.send_many(&mut hall.harness, "hall", "text", messages);
+        hall.ada.ok(&mut hall.harness, "room_delete", json!({"room": "hall"}));
+        hall.harness.pass(200);
+
+        assert_eq!(hall.bodies(MEMBERS - 1), expected);
+        assert_eq!(hall.members[MEMBERS - 2].pushes(&mut hall.harness, "resync").len(), 1);
+    }
 }
 
 #[test]
