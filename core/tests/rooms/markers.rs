@@ -123,6 +123,36 @@ fn assert_free_markers(harness: &mut Harness, user: &mut User, expected: &[(u64,
 }
 
 #[test]
+fn a_marker_at_a_position_of_the_inbox_reads_nothing() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    mixed_entries(harness, &mut ada, &mut bob);
+    let last = ada.send(harness, "team", "listed");
+    ada.ok(harness, "react", json!({"room": "team", "seq": last, "emoji": "x"}));
+    harness.pass(200);
+
+    let head = number(&bob.ok(harness, "rooms", json!({}))["rooms"][0]["head"]);
+    ada.ok(harness, "react", json!({"room": "team", "seq": last, "emoji": "y"}));
+    ada.send_many(harness, "team", "later", 3);
+    assert_free_markers(harness, &mut bob, &[(last, 3), (head, 3)]);
+}
+
+#[test]
+fn the_inbox_of_a_deleted_room_does_not_count_in_its_successor() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    mixed_entries(harness, &mut ada, &mut bob);
+    harness.pass(200);
+    assert_eq!(number(&bob.ok(harness, "rooms", json!({}))["rooms"][0]["head"]), 14);
+    ada.ok(harness, "room_delete", json!({"room": "team"}));
+    harness.pass(500);
+
+    ada.ok(harness, "room_create", json!({"room": "team", "kind": "private", "members": ["bob"]}));
+    ada.send_many(harness, "team", "new", 15);
+    assert_eq!(mark(harness, &mut bob, json!({"seq": 14})).unread, 2);
+}
+
+#[test]
 fn a_marker_in_a_page_of_a_thread_reads_nothing() {
     for is_current in [false, true] {
         let harness = &mut harness();

@@ -1,5 +1,6 @@
 //! A client's positions in its rooms. They are records that its connection stores and `fanout` advances.
 
+mod listing;
 mod pace;
 mod pages;
 mod position;
@@ -9,6 +10,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::num::NonZeroU64;
 
+use self::listing::Listing;
 pub(crate) use self::pace::{Allowance, QUIET_PAUSE};
 use self::pages::CountedPages;
 pub(crate) use self::position::PositionCheck;
@@ -27,6 +29,7 @@ pub(crate) struct Cursors {
     /// A subscription's presence cursor may be behind its room.
     pub(crate) lags_presence: bool,
     pub(crate) pages: CountedPages,
+    pub(crate) listing: Listing,
 }
 
 impl Cursors {

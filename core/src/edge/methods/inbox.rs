@@ -57,7 +57,7 @@ impl Call<'_> {
         if gather.is_some() { Ok(self.upstream.ask(self.env, read)?) } else { self.ask(read) }
     }
 
-    pub(crate) fn list_rooms(&mut self, Answer { head, mut items, .. }: Answer<'_>) -> Served {
+    pub(crate) fn list_rooms(&mut self, Answer { head, commit, mut items }: Answer<'_>) -> Served {
         let now = self.env.now.wall.0;
         let mut page = InboxPage {
             unread: head.thread[0],
@@ -71,6 +71,10 @@ impl Call<'_> {
             let room = decode_room(self.upstream.id, &head, &mut items).map_err(|_| ErrorCode::Internal)?;
             page.oldest = Some(room.item.time);
             page.rooms.extend(self.user.may(room.item.room, Right::Read).then_some(room));
+        }
+
+        if let Some(mut client) = self.connections.get_mut(&self.to.connection) {
+            client.cursors.listing.replace(self.user.tenant, &page.rooms, &|_| commit);
         }
         self.reply(&Reply::Inbox(&page, self.floor()))
     }
@@ -115,7 +119,15 @@ struct Gather {
     /// The number of shards, and of reads that have not ended.
     shards: usize,
     pending: usize,
-    pages: Vec<(ShardId, AnswerHead, Vec<u8>)>,
+    pages: Vec<ShardPage>,
+}
+
+#[derive(Debug)]
+struct ShardPage {
+    shard: ShardId,
+    commit: u64,
+    head: AnswerHead,
+    items: Vec<u8>,
 }
 
 impl Gathers {
@@ -148,7 +160,7 @@ impl Gathers {
     ) -> bool {
         let Some(gather) = self.waiting.get_mut(&number) else { return false };
         if let Some(Answer { head, commit, items }) = page.filter(|page| page.head.error.is_none()) {
-            gather.pages.push((shard, head, items.rest().into()));
+            gather.pages.push(ShardPage { shard, commit, head, items: items.rest().into() });
             if let Some(mut client) = connections.get_mut(&gather.to.connection) {
                 client.floors.raise(shard, commit);
             }
@@ -185,8 +197,13 @@ impl Gathers {
             return (gather.to, Err(ErrorCode::Behind.into()));
         }
         let at = client.floors.at(env.routing.home(gather.user.tenant).unwrap_or(env.config.shard));
-        let ops = gather.pages.iter().map(|(shard, ..)| client.floors.at(*shard)).collect();
+        let ops = gather.pages.iter().map(|page| client.floors.at(page.shard)).collect();
         let page = InboxPage { ops, ..merge(&gather, env.config.limits.request as usize, env.now.wall.0) };
+
+        let op_of = |shard: ShardId| {
+            gather.pages.iter().find(|it| it.shard == shard).expect("it listed a room").commit
+        };
+        client.cursors.listing.replace(gather.user.tenant, &page.rooms, &op_of);
         connections.reply(env, gather.to, &Reply::Inbox(&page, at));
         (gather.to, Ok(()))
     }
@@ -197,7 +214,7 @@ fn merge(gather: &Gather, bytes_max: usize, now: u64) -> InboxPage<'_> {
     let is_partial = gather.pages.len() < gather.shards;
     let mut page = InboxPage { is_partial, now, ..InboxPage::default() };
     let (mut rooms, mut horizon) = (Vec::new(), None);
-    for (shard, head, items) in &gather.pages {
+    for ShardPage { shard, head, items, .. } in &gather.pages {
         let mut reader = Reader::new(items);
         rooms.extend(core::iter::from_fn(|| decode_room(*shard, head, &mut reader).ok()));
         let oldest = rooms.last().filter(|room| head.more && room.shard == *shard);

@@ -14,14 +14,16 @@ impl Call<'_> {
         }
 
         let client = &self.connections[&self.to.connection];
+        let counted =
+            from_feed.or_else(|| client.cursors.listing.counts(self.upstream.id, self.subject(), seq?));
         // A subscriber marks what it is pushed, and no person waits for the reply.
         let can_wait = seq.is_some() && !client.cursors.subscriptions.is_empty();
         let known_op = client.floors.of(self.upstream.id).max(self.upstream.feed.last_seen());
         let timeout = u64::try_from(self.env.timeouts.read.as_nanos()).unwrap_or(u64::MAX);
         let marker = UnresolvedMarker {
             seq,
-            known_op: from_feed.map_or(known_op, |(_, op)| op),
-            feed_counts: from_feed.map(|(counts, _)| counts),
+            known_op: counted.map_or(known_op, |(_, op)| op),
+            feed_counts: counted.map(|(counts, _)| counts),
             deadline: self.env.now.wall.0.saturating_add(timeout),
             avoids_blocks: self.upstream.session.replicas().len() == 1,
         };
@@ -29,7 +31,7 @@ impl Call<'_> {
         let what = Waiting::Reply(self.to.method);
 
         let cached = seq.and_then(|seq| client.cursors.pages.marker(self.subject(), seq));
-        let is_hit = cached.is_some() || from_feed.is_some();
+        let is_hit = cached.is_some() || counted.is_some();
         self.env.marker_cache_hits += u64::from(is_hit);
         self.env.marker_cache_misses += u64::from(!is_hit && seq.is_some());
 
