@@ -27,6 +27,12 @@ fn mark(harness: &mut Harness, user: &mut User, mut fields: Value) -> Marked {
     Marked { unread: reply["unread"].as_u64().unwrap(), queries: harness.queries - before }
 }
 
+/// bob's edge remembers one message of its feed, so older positions need another source of counts.
+fn team_with_tiny_cache(harness: &mut Harness) -> (User, User) {
+    harness.edge(1).set_marker_cache_size(1);
+    team(harness)
+}
+
 fn replies(harness: &mut Harness, user: &User) -> Vec<Value> {
     let frames = harness.frames(user.connection);
     let frames = frames.iter().map(|frame| serde_json::from_str::<Value>(frame).unwrap());
@@ -59,7 +65,7 @@ fn a_marker_at_a_received_position_causes_no_query() {
 #[test]
 fn a_marker_is_resolved_from_entries_on_disk() {
     let harness = &mut harness();
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, mut bob) = team_with_tiny_cache(harness);
     let seq = ada.send(harness, "team", "one");
     ada.send(harness, "team", "two");
     bob.send(harness, "team", "own");
@@ -99,7 +105,7 @@ fn a_marker_in_a_received_page_causes_no_query_and_reads_no_history() {
         ("subscribe", json!({"room": "team", "since": {"seq": 1}})),
     ] {
         let harness = &mut harness();
-        let (mut ada, mut bob) = team(harness);
+        let (mut ada, mut bob) = team_with_tiny_cache(harness);
         let first = mixed_entries(harness, &mut ada, &mut bob);
         bob.ok(harness, method, fields);
         let before = evict_history(harness, &mut bob);
@@ -125,7 +131,7 @@ fn assert_free_markers(harness: &mut Harness, user: &mut User, expected: &[(u64,
 #[test]
 fn a_marker_at_a_position_of_the_inbox_reads_nothing() {
     let harness = &mut harness();
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, mut bob) = team_with_tiny_cache(harness);
     mixed_entries(harness, &mut ada, &mut bob);
     let last = ada.send(harness, "team", "listed");
     ada.ok(harness, "react", json!({"room": "team", "seq": last, "emoji": "x"}));
@@ -138,9 +144,23 @@ fn a_marker_at_a_position_of_the_inbox_reads_nothing() {
 }
 
 #[test]
-fn the_inbox_of_a_deleted_room_does_not_count_in_its_successor() {
+fn a_marker_at_an_acknowledgment_or_a_pushed_head_needs_no_subscriber() {
     let harness = &mut harness();
     let (mut ada, mut bob) = team(harness);
+    harness.pass(500);
+    ada.send(harness, "team", "pushed");
+    harness.pass(500);
+    let pushed = number(&bob.pushes(harness, "room_changed").pop().unwrap()["head"]);
+    let acknowledged = bob.send(harness, "team", "acknowledged");
+    mixed_entries(harness, &mut ada, &mut bob);
+
+    assert_free_markers(harness, &mut bob, &[(pushed, 11), (acknowledged, 11)]);
+}
+
+#[test]
+fn the_inbox_of_a_deleted_room_does_not_count_in_its_successor() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team_with_tiny_cache(harness);
     mixed_entries(harness, &mut ada, &mut bob);
     harness.pass(200);
     assert_eq!(number(&bob.ok(harness, "rooms", json!({}))["rooms"][0]["head"]), 14);
@@ -156,7 +176,7 @@ fn the_inbox_of_a_deleted_room_does_not_count_in_its_successor() {
 fn a_marker_in_a_page_of_a_thread_reads_nothing() {
     for is_current in [false, true] {
         let harness = &mut harness();
-        let (mut ada, mut bob) = team(harness);
+        let (mut ada, mut bob) = team_with_tiny_cache(harness);
         let parent = mixed_entries(harness, &mut ada, &mut bob);
         let replies = [(); 2].map(|()| {
             let reply = ada.ok(harness, "publish", json!({"room": "team", "parent": parent, "body": 1}));
@@ -176,7 +196,7 @@ fn a_marker_in_a_page_before_the_users_last_message_reads_nothing() {
     // Forward from the marker, and back from the user's last message.
     for starts in [[2, 6, 10], [12, 8, 4]] {
         let harness = &mut harness();
-        let (mut ada, mut bob) = team(harness);
+        let (mut ada, mut bob) = team_with_tiny_cache(harness);
         mixed_entries(harness, &mut ada, &mut bob);
         assert_eq!(bob.send(harness, "team", "last"), 15);
 
@@ -190,7 +210,7 @@ fn a_marker_in_a_page_before_the_users_last_message_reads_nothing() {
 #[test]
 fn a_marker_in_a_page_between_unseen_own_messages_is_exact() {
     let harness = &mut harness();
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, mut bob) = team_with_tiny_cache(harness);
     mixed_entries(harness, &mut ada, &mut bob);
     bob.send(harness, "team", "last");
 
@@ -232,7 +252,7 @@ fn own_messages_that_the_feed_has_not_shown_are_not_unread() {
 #[test]
 fn a_marker_among_only_unread_messages_reads_no_history() {
     let harness = &mut harness();
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, mut bob) = team_with_tiny_cache(harness);
     let seq = ada.send(harness, "team", "first");
     ada.send_many(harness, "team", "later", 10);
     let before = evict_history(harness, &mut bob);
@@ -245,7 +265,7 @@ fn a_marker_among_only_unread_messages_reads_no_history() {
 fn a_marker_that_one_message_has_crossed_reads_no_history() {
     for is_own in [false, true] {
         let harness = &mut harness();
-        let (mut ada, mut bob) = team(harness);
+        let (mut ada, mut bob) = team_with_tiny_cache(harness);
         mixed_entries(harness, &mut ada, &mut bob);
         let seq = ada.send(harness, "team", "marked");
         let author = if is_own { &mut bob } else { &mut ada };
@@ -261,7 +281,7 @@ fn a_marker_that_one_message_has_crossed_reads_no_history() {
 #[test]
 fn an_op_reads_history_only_for_a_marker_of_the_rooms_epoch() {
     let harness = &mut harness();
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, mut bob) = team_with_tiny_cache(harness);
     let seq = mixed_entries(harness, &mut ada, &mut bob);
     let before = evict_history(harness, &mut bob);
 
@@ -279,7 +299,7 @@ fn an_op_reads_history_only_for_a_marker_of_the_rooms_epoch() {
 #[test]
 fn an_op_of_a_single_replica_reads_no_block_of_history() {
     let harness = &mut Harness::on(Cluster::new(1).upgraded());
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, mut bob) = team_with_tiny_cache(harness);
     let seq = mixed_entries(harness, &mut ada, &mut bob);
     let before = evict_history(harness, &mut bob);
 
@@ -296,7 +316,7 @@ fn an_op_of_a_single_replica_reads_no_block_of_history() {
 #[test]
 fn a_single_replica_resolves_a_marker_from_entries_in_memory() {
     let harness = &mut Harness::on(Cluster::with_slots(1, 128).upgraded());
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, mut bob) = team_with_tiny_cache(harness);
     let seq = mixed_entries(harness, &mut ada, &mut bob);
 
     assert_eq!(mark(harness, &mut bob, json!({"seq": seq})), Marked { unread: 10, queries: 0 });
@@ -305,7 +325,7 @@ fn a_single_replica_resolves_a_marker_from_entries_in_memory() {
 #[test]
 fn an_op_does_not_wait_for_old_history() {
     let harness = &mut harness();
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, mut bob) = team_with_tiny_cache(harness);
     let seq = mixed_entries(harness, &mut ada, &mut bob);
     ada.send_many(harness, "team", "hi", 1_020);
 
@@ -315,16 +335,16 @@ fn an_op_does_not_wait_for_old_history() {
 #[test]
 fn a_page_of_a_deleted_room_does_not_count_in_its_successor() {
     let harness = &mut harness();
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, mut bob) = team_with_tiny_cache(harness);
     mixed_entries(harness, &mut ada, &mut bob);
     bob.ok(harness, "history", json!({"room": "team"}));
     ada.ok(harness, "room_delete", json!({"room": "team"}));
     harness.pass(500);
 
     ada.ok(harness, "room_create", json!({"room": "team", "kind": "private", "members": ["bob"]}));
-    ada.send_many(harness, "team", "new", 5);
-    assert_eq!(mark(harness, &mut bob, json!({"seq": 4})), Marked { unread: 2, queries: 1 });
-    assert_eq!(mark(harness, &mut bob, json!({"seq": 5})), Marked { unread: 1, queries: 0 });
+    ada.send_many(harness, "team", "new", 6);
+    assert_eq!(mark(harness, &mut bob, json!({"seq": 4})), Marked { unread: 3, queries: 1 });
+    assert_eq!(mark(harness, &mut bob, json!({"seq": 5})), Marked { unread: 2, queries: 0 });
     assert_eq!(harness.edge(1).marker_cache_misses(), 1, "the page is forgotten");
 }
 
@@ -349,7 +369,7 @@ fn a_message_in_the_markers_own_op_stays_unread() {
 #[test]
 fn a_marker_far_before_the_users_last_message_takes_a_query() {
     let harness = &mut harness();
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, mut bob) = team_with_tiny_cache(harness);
     let seq = ada.send(harness, "team", "first");
     ada.send_many(harness, "team", "hi", 64);
     bob.send(harness, "team", "own");
@@ -361,7 +381,7 @@ fn a_marker_far_before_the_users_last_message_takes_a_query() {
 #[test]
 fn a_scan_that_ends_early_counts_the_last_own_message_and_pages_correct_the_rest() {
     let harness = &mut harness();
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, mut bob) = team_with_tiny_cache(harness);
     let mut seq = ada.send(harness, "team", "first");
     ada.send_many(harness, "team", &"x".repeat(900), 200);
     let missed = bob.send(harness, "team", "beyond the scan");

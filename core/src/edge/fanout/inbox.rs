@@ -17,6 +17,7 @@ use litemap::LiteMap;
 
 use self::round::Round;
 use super::Rooms;
+use super::recent::Trail;
 use crate::edge::api::{Push, Right};
 use crate::edge::auth::User;
 use crate::edge::config::GATHER;
@@ -87,6 +88,8 @@ struct Own {
 struct Watched {
     state: (Membership, u64),
     users: BTreeSet<Name>,
+    /// It exists once the room has had an entry.
+    trail: Option<Box<Trail>>,
 }
 
 impl Tenant {
@@ -269,6 +272,15 @@ impl Inboxes {
     /// A connected user's state in a room, as far as this edge knows it.
     pub(crate) fn state(&self, user: &User, room: &str) -> Option<Membership> {
         self.tenants.get(&user.tenant)?.state(&user.name, room)
+    }
+
+    pub(super) fn trail(&self, tenant: TenantId, room: &str) -> Option<Trail> {
+        self.tenants.get(&tenant)?.rooms.get(room)?.trail.as_deref().copied()
+    }
+
+    /// `None` if no connected user has a row in the room.
+    pub(super) fn trail_mut(&mut self, tenant: TenantId, room: &str) -> Option<&mut Option<Box<Trail>>> {
+        Some(&mut self.tenants.get_mut(&tenant)?.rooms.get_mut(room)?.trail)
     }
 
     pub(crate) fn is_blocked(&self, user: &User, room: &str) -> bool {

@@ -1,12 +1,15 @@
-//! The last messages of rooms with subscribers and members, from which the edge counts for a read marker at a pushed position.
+//! The last messages of rooms with subscribers or connected members, from which the edge counts for a read marker.
 //!
 //! Invariant: a room's *trail* covers consecutive entries of one room on one shard. Anything else begins a new trail.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 
-use super::Fanout;
+use super::inbox::Inboxes;
 use super::rooms::Rooms;
+use crate::edge::upstream::Upstream;
 use crate::types::ShardId;
+use crate::wire::filter::FilterKey;
 use crate::wire::rooms::{FeedCounts, ShardEvent, Subject, fingerprint};
 
 /// The most messages that one marker visits.
@@ -77,11 +80,13 @@ impl Rooms {
     /// The counts for a marker within its room's trail, and an op at which that room existed.
     pub(crate) fn feed_counts(
         &self,
+        inboxes: &Inboxes,
         shard: ShardId,
         subject: Subject<'_>,
         seq: u64,
     ) -> Option<(FeedCounts, u64)> {
-        let trail = self.get(self.find(subject.tenant, subject.room)?)?.trail?;
+        let subscribed = self.find(subject.tenant, subject.room).and_then(|at| self.get(at)?.trail);
+        let trail = subscribed.or_else(|| inboxes.trail(subject.tenant, subject.room))?;
         if trail.shard != shard || !(trail.first..=trail.head).contains(&seq) {
             return None;
         }
@@ -101,10 +106,14 @@ impl Rooms {
         }
         None
     }
-}
 
-impl Fanout<'_> {
-    pub(crate) fn extend_trail(&mut self, event: &ShardEvent<'_>, op: u64) {
+    pub(crate) fn extend_trail(
+        &mut self,
+        inboxes: &mut Inboxes,
+        upstream: &mut Upstream,
+        event: &ShardEvent<'_>,
+        op: u64,
+    ) {
         let (tenant, room) = match *event {
             // It reports an erasure, and not an entry.
             ShardEvent::Activity { author: "", .. } => return,
@@ -113,17 +122,27 @@ impl Fanout<'_> {
             }
             _ => return,
         };
-        let shard = self.upstream.id;
-        let Some(at) = self.rooms.find_on(shard, tenant, room) else { return };
-        let earlier = self.rooms.get_mut(at).expect("found").trail.take();
-        let ShardEvent::Activity { author, state, .. } = *event else { return };
+        let shard = upstream.id;
+        let at = self.find_on(shard, tenant, room);
+        let watched = inboxes.trail_mut(tenant, room);
+        if at.is_none() && watched.is_none() {
+            return;
+        }
+
+        let earlier = at.and_then(|at| self.get_mut(at)?.trail.take());
+        let earlier = earlier.or_else(|| watched.as_ref()?.as_deref().copied());
+        let ShardEvent::Activity { author, state, .. } = *event else {
+            if let Some(watched) = watched {
+                *watched = None;
+            }
+            return;
+        };
 
         let head = state.head;
         let mut trail =
             Trail { shard, first: head, head, ordinal: state.ordinal, op, newest: MessageLink::default() };
         // The ops that the feed has skipped may have replaced the room.
-        if let Some(earlier) =
-            earlier.filter(|it| it.shard == shard && it.op > self.upstream.feed.jumped_to())
+        if let Some(earlier) = earlier.filter(|it| it.shard == shard && it.op > upstream.feed.jumped_to())
             && head.checked_sub(earlier.head) == Some(1)
             && let Some(messages @ (0 | 1)) = trail.ordinal.checked_sub(earlier.ordinal)
         {
@@ -131,9 +150,20 @@ impl Fanout<'_> {
             trail.newest = earlier.newest;
             if messages == 1 {
                 let message = RecentMessage { author: fingerprint(author), previous: earlier.newest };
-                trail.newest = MessageLink { number: self.rooms.recent.push(message), seq: head };
+                trail.newest = MessageLink { number: self.recent.push(message), seq: head };
             }
         }
-        self.rooms.get_mut(at).expect("found").trail = Some(trail);
+
+        if let Some(at) = at {
+            self.get_mut(at).expect("found").trail = Some(trail);
+        }
+        match watched {
+            Some(Some(kept)) => **kept = trail,
+            // Until its filter has the room, the feed may leave out a deletion.
+            Some(empty) if upstream.interest.want(FilterKey::room(tenant, room)).is_some() => {
+                *empty = Some(Box::new(trail));
+            }
+            _ => {}
+        }
     }
 }

@@ -139,7 +139,8 @@ impl Edge {
         seq: Option<u64>,
     ) -> Served {
         let subject = Subject { tenant: user.tenant, room, user: &user.name };
-        let from_feed = seq.and_then(|seq| self.rooms.feed_counts(shard, subject, seq));
+        let inboxes = &self.shards.get_mut(shard).inboxes;
+        let from_feed = seq.and_then(|seq| self.rooms.feed_counts(inboxes, shard, subject, seq));
         Call { conditions, ..self.call(shard, to, user, room) }.mark_read(seq, from_feed)
     }
 

@@ -357,7 +357,7 @@ impl Edge {
             upstream.support.note_member();
         }
         self.rooms.note_marker(shard, &event, op);
-        self.fanout(shard).extend_trail(&event, op);
+        self.rooms.extend_trail(inboxes, upstream, &event, op);
         self.fanout(shard).enforce(&event, op);
     }
 }
