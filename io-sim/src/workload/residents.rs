@@ -57,9 +57,11 @@ pub(crate) fn owns(tenant: TenantId) -> bool {
     EXISTING.contains(&tenant) || CREATED.contains(&tenant)
 }
 
-/// The bodies of residents' messages in these bytes.
+/// The bodies of residents' messages in these bytes. One without its closing quote is left out, because its
+/// start may equal another body.
 pub(crate) fn bodies_in(bytes: &[u8]) -> Vec<String> {
-    let texts = bytes.split(|byte| *byte == b'"').filter(|it| it.starts_with(b"t1") && it.len() < 16);
+    let end = bytes.iter().rposition(|byte| *byte == b'"').unwrap_or(0);
+    let texts = bytes[..end].split(|byte| *byte == b'"').filter(|it| it.starts_with(b"t1") && it.len() < 16);
     texts.map(|it| format!("\"{}\"", String::from_utf8_lossy(it))).collect()
 }
 
@@ -222,5 +224,17 @@ impl World<'_> {
             self.schedule(at, Event::User(user));
         }
         events.into_iter().for_each(|event| self.record(Record::Client(name, event)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::bodies_in;
+
+    #[test]
+    fn a_body_that_is_cut_off_is_not_taken_for_a_shorter_one() {
+        assert_eq!(bodies_in(b"\"t11/ada/1\" \"t11/ada/3"), ["\"t11/ada/1\""]);
+        assert_eq!(bodies_in(b"\"t11/ada/38\""), ["\"t11/ada/38\""]);
+        assert!(bodies_in(b"").is_empty());
     }
 }
