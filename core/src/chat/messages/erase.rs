@@ -115,9 +115,9 @@ impl Chat {
             let message = self.entry_at(id, Seq(parent));
             self.summary(source, message);
             self.fetch_emoji(source, message, erase.author, texts[0]);
-            if self.rules().marks_erased_entries {
-                self.summary(source, self.entry_at(id, Seq(erase.seq)));
-            }
+
+            // Only release 4 reads this, but its first entry is fetched under release 3.
+            self.summary(source, self.entry_at(id, Seq(erase.seq)));
         } else {
             self.summary(source, self.entry_at(id, Seq(erase.seq)));
             self.store_record(source);

@@ -14,8 +14,8 @@ use crate::wire::global::{GlobalChange, PeerPosition, Region, RegionChange};
 use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
 use crate::wire::people::{Deletion, PersonChange};
 use crate::wire::rooms::{
-    Change, Finding, Guard, KIND_EDIT, KIND_REACTION, Marker, MemberList, Role, RoomKind, Settings, Subject,
-    fingerprint,
+    Change, Finding, Guard, KIND_EDIT, KIND_REACTION, KIND_ROOM, Marker, MemberList, Role, RoomKind,
+    Settings, Subject, fingerprint,
 };
 use crate::wire::stores::RecordChange;
 
@@ -250,6 +250,20 @@ fn a_missed_ban_gives_a_temporary_error() {
 #[test]
 fn release_3_counts_a_miss_and_replays_as_before() {
     assert_eq!(publish_past_a_ban(STRICT_RELEASE).error, None);
+}
+
+#[test]
+fn an_erasure_in_the_entry_with_the_upgrade_misses_no_row() {
+    let mut shard = Harness::of_release(STRICT_RELEASE);
+    let epoch = shard.create_team(RoomKind::Open, None);
+    shard.flush();
+    let command = shard.erasing(epoch, 1, Finding::Entry { kind: KIND_ROOM, parent: 0, texts: [0; 2] });
+
+    shard.fetch(&command);
+    shard.chat.set_release(RELEASE);
+
+    assert_eq!(shard.apply(&command).outcome.error, None);
+    assert_eq!(shard.chat.missed_rows(), 0);
 }
 
 #[test]
