@@ -75,6 +75,8 @@ fn restore_rows(chat: &mut Chat) -> Result<(), Malformed> {
         require(chat.rooms.has_slot(id) && end <= chat.next_entry(id).position)?;
     }
 
+    // The op that begins the author index also enables rows.
+    require(chat.has_rows() || !chat.rules().indexes_authors)?;
     require(chat.indexing().end.0 <= chat.rooms.len())?;
 
     chat.defer_erasures();

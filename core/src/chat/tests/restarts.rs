@@ -226,3 +226,18 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_checkpoint_that_indexes_authors_without_rows_is_refused() {
+    for has_rows in [false, true] {
+        let mut chat = Chat::new(Limits::tiny(), &LAYOUT);
+        if has_rows {
+            chat.set_release(RELEASE);
+        }
+
+        let mut forest = Disk::default().pass_through(&mut chat, 1);
+        Counters::at_mut(&mut forest, 0).set_release(RELEASE);
+
+        assert_eq!(Chat::new(Limits::tiny(), &LAYOUT).restore(forest).is_ok(), has_rows);
+    }
+}
