@@ -202,8 +202,11 @@ mod tests {
             let before = virtual_memory();
             let chat = Chat::new(many.limits, &many.layout);
             let taken = virtual_memory() - before;
+
+            // A room's packed rows also come later, when they are written.
+            let least = if many.limits.rooms == MANY { estimated / 5 } else { estimated * 2 / 5 };
             assert!(
-                (estimated * 2 / 5..estimated).contains(&taken),
+                (least..estimated).contains(&taken),
                 "{estimated} estimated, {taken} taken: {:?}",
                 many.limits
             );
