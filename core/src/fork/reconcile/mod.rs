@@ -109,6 +109,11 @@ impl Order {
         }
     }
 
+    fn deletes_a_room(&self) -> bool {
+        let Self::Command { command, .. } = self else { return false };
+        matches!(RoomCommand::decode(&mut Reader::new(command)).map(|it| it.action), Ok(Action::Delete(..)))
+    }
+
     /// The room that it changes, if any.
     #[must_use]
     pub fn room(&self) -> Option<(TenantId, String)> {
@@ -167,6 +172,8 @@ impl Verdict {
         let room = orders.first().and_then(Order::room);
         match Self::of_refusal(error) {
             Self::InForce => None,
+            // An attempt whose reply was lost may have deleted it.
+            verdict if verdict == rooms::GONE && orders.iter().any(Order::deletes_a_room) => None,
             // One room that is gone or immutable does not end a user's deletion.
             Self::LeftOut(_) if orders.iter().any(|it| it.room() != room) => None,
             verdict => Some(verdict),

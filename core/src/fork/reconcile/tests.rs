@@ -331,13 +331,26 @@ fn a_removal_that_two_files_show_is_repeated_once() {
 
 #[test]
 fn a_room_that_is_gone_ends_only_a_step_that_is_about_that_room() {
-    let orders = ["one", "two"].map(|room| Order::Command {
-        shard: FIRST_SHARD,
-        command: admin_command(Action::Delete(Subject { room, ..ZED }, 1), None),
+    let shard = Shard::new(4);
+    let orders = ["one", "two"].map(|room| {
+        let body = member_body(ZED.user, "role", r#""none""#);
+        let entry = Publish { kind: KIND_MEMBER, body: body.as_bytes(), ..shard.message(room) };
+        Order::Command {
+            shard: FIRST_SHARD,
+            command: admin_command(Action::Entry(entry, Change::Depart), None),
+        }
     });
     assert_eq!(Verdict::after_refusal(ErrorCode::RoomDeleted, &orders[..1]), Some(rooms::GONE));
     assert_eq!(Verdict::after_refusal(ErrorCode::RoomDeleted, &orders), None);
     assert!(matches!(Verdict::after_refusal(ErrorCode::Forbidden, &orders), Some(Verdict::Waits(_))));
+}
+
+#[test]
+fn a_deletion_that_finds_its_room_gone_is_done() {
+    let command = admin_command(Action::Delete(Subject { room: "old", ..ZED }, 1), None);
+    let orders = [Order::Command { shard: FIRST_SHARD, command }];
+    assert_eq!(Verdict::after_refusal(ErrorCode::RoomUnknown, &orders), None);
+    assert_eq!(Verdict::after_refusal(ErrorCode::RoomImmutable, &orders), Some(rooms::IMMUTABLE));
 }
 
 #[test]
