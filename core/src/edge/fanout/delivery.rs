@@ -301,7 +301,10 @@ fn push_size(entry: &Entry<'_>) -> usize {
 /// `first` and the messages that follow it in its room, of about `most` bytes together. Empty if none follows, so that a
 /// single message needs no allocation.
 fn take_burst<'a>(first: Entry<'a>, events: &mut Reader<'a>, most: usize) -> Vec<Entry<'a>> {
-    let (mut burst, mut bytes, mut rest) = (Vec::new(), push_size(&first), events.clone());
+    let mut burst = Vec::new();
+    let mut bytes = push_size(&first);
+    let mut rest = events.clone();
+
     while skip_activity(&mut rest, first.room)
         && !ShardEvent::is_next(&rest)
         && let Ok(next) = Entry::decode(&mut rest)
