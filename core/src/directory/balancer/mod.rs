@@ -187,6 +187,14 @@ impl Balancer<'_> {
         running.count() == shard.replicas.len() || voters().any(|it| voters().count() >= it.quorum.into())
     }
 
+    /// Whether one of a shard's nodes is down. The line about that node then stands for all of its shards.
+    fn awaits_node(&self, shard: &ShardEntry) -> bool {
+        shard.replicas.iter().any(|placed| {
+            let is_expected = self.directory.is_active(placed.node) && !self.directory.is_lost(placed.node);
+            is_expected && self.observed.live(placed.node).is_none()
+        })
+    }
+
     fn note_waits(&mut self) {
         let (directory, observed) = (self.directory, self.observed);
         for node in directory.nodes.values().filter(|node| node.state != NodeState::Removed) {
@@ -200,6 +208,11 @@ impl Balancer<'_> {
                 }
                 None if is_empty || directory.is_lost(node.id) => {
                     continue;
+                }
+                None if !self.has_spare_for(node.id) => {
+                    format!(
+                        "node {name} has been down for {silent} s, and no spare node can take all of its replicas"
+                    )
                 }
                 None => {
                     let after = directory.settings.replace_after.as_secs();
@@ -241,7 +254,9 @@ impl Balancer<'_> {
                 Some(_) if shard.is_moving() => {
                     format!("{title} is moving a replica to node {}", newest.unwrap_or_default())
                 }
-                Some(_) if !self.is_healthy(shard) => format!("{title} has a replica that is down or behind"),
+                Some(_) if !self.is_healthy(shard) && !self.awaits_node(shard) => {
+                    format!("{title} has a replica that is down or behind")
+                }
                 Some(_) => continue,
             };
             self.waits.push(wait);

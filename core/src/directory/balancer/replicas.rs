@@ -182,6 +182,20 @@ impl Balancer<'_> {
         Some((best(false).or_else(|| best(true))?, others))
     }
 
+    /// Whether each replica of a node has another node in its region that could take it.
+    pub(super) fn has_spare_for(&self, node: NodeId) -> bool {
+        let directory = self.directory;
+        let census = census(directory);
+        let can_take = |spare: NodeId, shard: &ShardEntry| {
+            let is_near = directory.is_standby(spare) == directory.is_standby(node);
+            let has_replica = directory.placed(shard).any(|it| it.node == spare && !it.is_leaving);
+            is_near && !has_replica && self.is_wanted(spare) && self.fits(&census, spare, shard)
+        };
+
+        let mut staying = directory.replicas_on(node).filter(|(_, placed)| !placed.is_leaving);
+        staying.all(|(shard, _)| census.keys().any(|spare| can_take(*spare, shard)))
+    }
+
     /// Why a replica has to be replaced, if it does.
     fn defect(&self, shard: &ShardEntry, placed: &Placed) -> Option<String> {
         let (after, node) = (self.directory.settings.replace_after, self.observed.nodes.get(&placed.node)?);

@@ -74,6 +74,24 @@ fn a_dead_node_is_waited_for_and_then_replaced() {
 }
 
 #[test]
+fn a_dead_node_without_a_spare_gets_one_line_that_promises_no_replacement() {
+    let (directory, mut observed) = cluster(&["", "", ""], 4);
+    sighting(&mut observed, 2).report.is_draining = true;
+    let (directory, mut observed) = settled(&directory, &observed);
+
+    *sighting(&mut observed, 2) = Sighting { silent: Duration::from_secs(30), ..Sighting::default() };
+    for replica in observed.nodes.values_mut().flat_map(|it| &mut it.report.replicas) {
+        let hosted = &directory.shards[&replica.shard].replicas;
+        replica.caught_up.retain(|id| hosted.iter().any(|it| it.id == *id && it.node != NodeId(2)));
+    }
+
+    assert_eq!(
+        plan(&directory, &observed).waits,
+        ["node n2 has been down for 30 s, and no spare node can take all of its replicas"]
+    );
+}
+
+#[test]
 fn a_lost_replica_is_replaced_on_its_own_node_if_there_is_no_other() {
     let (directory, mut observed) = cluster(&["", "", ""], 1);
     sighting(&mut observed, 2).report.replicas[1].condition = Condition::Lost;

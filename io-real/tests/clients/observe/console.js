@@ -19,6 +19,7 @@ function read() {
     ...Object.fromEntries(all("table").map((table) => [table.id, rows(table)])),
     state: document.querySelector("#state").textContent,
     verdict: document.querySelector("#verdict").textContent,
+    problems: all("#problems li").map((item) => item.textContent),
     red: all("#problems .bad").map((item) => item.textContent),
     balancer: document.querySelector("#balancer").textContent,
     legends: all("figcaption span").map((span) => span.textContent),

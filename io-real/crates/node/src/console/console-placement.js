@@ -21,7 +21,7 @@ import { count, element, perSecond } from "./console-plot.js";
  * @typedef {object} Health
  * @property {State} state
  * @property {string[]} problems
- * @property {{ state: State }[]} findings
+ * @property {{ state: State, cause: string, text: string }[]} findings
  * @property {string[]} advice
  * @property {Record<string, string>} readiness By node: "ready", or the cause.
  * @property {Record<string, string | null>} leaders By shard.

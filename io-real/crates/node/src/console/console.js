@@ -160,7 +160,7 @@ function show(now, placement, health) {
   if (placement) {
     table("#shards", ...placedShards(placement, health));
     table("#nodes", ...placedNodes(placement, health));
-    update(find("#balancer"), new Text(balancerState(placement)));
+    update(find("#balancer"), ...withCode(balancerState(placement)));
   } else {
     table("#shards", ["shard", "leader", "view", "voters", "executed op", "key horizon"], shards(now));
     table("#nodes", ["node", "replica", "role", "contact", "lag"], nodes(now));
@@ -169,14 +169,31 @@ function show(now, placement, health) {
   table("#events", ["event", "count"], events(now));
 }
 
+/** A line in which the parts between backticks are code. @param {string} line */
+const withCode = (line) => line.split("`").map((part, at) => (at % 2 ? element("code", "", part) : new Text(part)));
+
+/** The problems, where the line about a node that is down also stands for the shards that lack it. @param {Health} health */
+function foldedProblems({ findings, problems, readiness }) {
+  const all = findings.map((finding, at) => ({ ...finding, line: problems[at] ?? "" }));
+  const weakened = all.filter(({ cause, text }) => {
+    const missing = text.split(", without ")[1]?.split(/, | and /);
+    return cause === "shard_weakened" && missing?.every((name) => readiness[name] === "node_down");
+  });
+
+  const down = all.find(({ cause }) => cause === "node_down");
+  if (down && weakened.length) down.line += ". Meanwhile, stop no other node of its shards";
+  return all.filter((problem) => !weakened.includes(problem));
+}
+
 /** @param {Health} [health] */
 function showVerdict(health) {
-  const { problems = [], findings = [], advice = [] } = health ?? {};
+  const problems = health ? foldedProblems(health) : [];
+  const advice = health?.advice ?? [];
   find("#verdict").className = `badge ${health ? COLORS[health.state] : "note"}`;
   update(find("#verdict"), new Text(health?.state ?? "unknown"));
-  const shown = findings.slice(0, PROBLEMS_SHOWN).map(({ state }, at) => element("li", COLORS[state], problems[at] ?? ""));
+  const shown = problems.slice(0, PROBLEMS_SHOWN).map(({ state, line }) => element("li", COLORS[state], ...withCode(line)));
   const more = problems.length > shown.length ? [`${problems.length - shown.length} more: see \`tigerctl status\``] : [];
-  update(find("#problems"), ...shown, ...[...more, ...advice].map((line) => element("li", "note", line)));
+  update(find("#problems"), ...shown, ...[...more, ...advice].map((line) => element("li", "note", ...withCode(line))));
 }
 
 /** @param {"note" | "warn" | "bad"} kind @param {string} text */
