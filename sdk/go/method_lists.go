@@ -17,6 +17,7 @@ var keyedMethods = setOf(
 	"report",
 	"user_delete",
 	"handshake",
+	"attachment_remove",
 )
 
 // lateKeyMethods are the methods whose key a server without the feature "conditions" ignores.
@@ -39,6 +40,7 @@ var conditionalMethods = setOf(
 	"inbox_set",
 	"report",
 	"handshake",
+	"attachment_remove",
 )
 
 // expectSeqMethods are the methods that can require a head of their room.
@@ -68,6 +70,7 @@ var unrepeatableMethods = setOf(
 	"report",
 	"user_delete",
 	"handshake",
+	"attachment_remove",
 )
 
 // foreignReplyMethods are the methods whose reply is about another room than the command names.
@@ -95,11 +98,14 @@ var replicaReadMethods = setOf(
 	"blocks",
 	"devices",
 	"download",
+	"reactions",
 )
 
 // featureOf returns the feature that a server lists if it has the method, or "".
 func featureOf(method string) string {
 	switch method {
+	case "forward", "attachment_remove", "reactions":
+		return FeatureContent
 	case "changes":
 		return FeatureChanges
 	case "inbox_set", "report", "user_set", "users", "block", "unblock", "blocks", "user_export", "user_delete", "user_deletion":

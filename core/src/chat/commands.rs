@@ -122,7 +122,7 @@ impl Chat {
     ) -> Done {
         turn.check_names(entry.room, entry.user)?;
         let kind = change.kind();
-        let has_parent = matches!(change, Change::Edit { .. } | Change::React { .. });
+        let has_parent = matches!(change, Change::Edit { .. } | Change::React { .. } | Change::RemoveFile(_));
         if entry.kind != kind || (entry.parent > 0) != has_parent || entry.content_type != JSON {
             return Err(turn.refused(ErrorCode::Malformed));
         }
@@ -163,6 +163,7 @@ impl Chat {
             (Change::Edit { epoch, head }, Some(id)) => {
                 self.edit(turn, entry, id, ReadAt { epoch, head: Seq(head) }, basis, feed)
             }
+            (Change::RemoveFile(removal), Some(id)) => self.remove_file(turn, entry, id, removal, feed),
             (Change::Handshake { is_fence }, Some(id)) => {
                 self.add_handshake(turn, entry, id, basis, is_fence, feed)
             }

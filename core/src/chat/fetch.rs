@@ -212,6 +212,10 @@ impl Chat {
             (Action::Entry(entry, Change::React { emoji, .. }), _) => {
                 self.fetch_reaction(source, id, &entry, emoji);
             }
+            (Action::Entry(entry, Change::RemoveFile(removal)), _) => {
+                self.fetch_uploads(source, action.subject(), removal.ids);
+                self.fetch_parent(source, id, &entry);
+            }
             (Action::Entry(entry, Change::Update(_)), _) => {
                 self.fetch_room_texts(source, id);
                 self.fetch_parent(source, id, &entry);

@@ -10,6 +10,7 @@ use super::inbox::{InboxQuery, marker_counts};
 use super::keys::search;
 use super::keys::search::KeySearch;
 use super::members::listing;
+use super::messages::reactors;
 use super::rows::Note;
 use super::state::Phase;
 use super::tables::{MemberRow, RevocationRow, Row as _};
@@ -26,6 +27,7 @@ use crate::wire::codec::Malformed;
 use crate::wire::global::{GlobalQuery, Order};
 use crate::wire::people::PeopleQuery;
 use crate::wire::presence::PresenceQuery;
+use crate::wire::reactions::ReactionsQuery;
 use crate::wire::rooms::{Asker, RoomQuery, ShardEvent};
 use crate::wire::splits::listed_tenant;
 
@@ -76,6 +78,13 @@ fn dispatch(
     }
     if let Ok(query) = AttachmentQuery::decode(query) {
         return attachment_query(chat, asker, query, blocks, answer);
+    }
+    if let Ok(query) = ReactionsQuery::decode(query) {
+        let id = readable(chat, asker, query.tenant, query.room, blocks, answer)?;
+        let id = id.filter(|id| !refuses_text(chat, asker, *id, answer));
+        return id.map_or(Ok(()), |id| {
+            reactors::list(chat, id, asker.unwrap_or_default(), &query, blocks, answer)
+        });
     }
 
     let presence_page = PresenceQuery::decode(query).ok();

@@ -182,6 +182,12 @@ impl Shards {
         env.routing.shards_of(tenant).iter().any(is_lenient)
     }
 
+    /// Whether one of a tenant's shards is known to run a release before 4.
+    pub(crate) fn has_shard_before_release_4(&self, env: &Env, tenant: TenantId) -> bool {
+        let mut open = env.routing.shards_of(tenant).iter().filter_map(|id| self.upstream(*id));
+        open.any(|shard| shard.support.is_loaded() && !shard.support.rules().content)
+    }
+
     /// Drops the reads that match, on every shard.
     pub(crate) fn forget_reads(&mut self, matches: &dyn Fn(Option<ConnectionId>, Purpose) -> bool) {
         self.iter_mut().for_each(|shard| shard.upstream.reads.forget(matches));

@@ -195,7 +195,9 @@ impl Sweeps {
     #[inline]
     pub(crate) fn check_store(&self, shard: ShardId, request: &Request<'_>) -> Served {
         match request {
-            Request::Upload(_) => require_same_store(self.store_match(shard) < StoreMatch::Copy),
+            Request::Upload(_) | Request::Forward(_) => {
+                require_same_store(self.store_match(shard) < StoreMatch::Copy)
+            }
             Request::Download(..) => require_same_store(self.store_match(shard) < StoreMatch::Other),
             _ => Ok(()),
         }

@@ -7,7 +7,7 @@ use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::codec::{Malformed, Put, Reader};
-use super::hex::Hex;
+use super::hex::{self, Hex};
 use super::rooms::{Action, Context, RoomCommand, Subject};
 use super::stores::RecordChange;
 use crate::pool::Full;
@@ -55,6 +55,12 @@ impl AttachmentId {
         <[Self]>::ref_from_bytes(list).unwrap_or_default()
     }
 
+    #[inline(never)]
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let mut id = Self::default();
+        hex::decode_into(text, id.as_mut_bytes()).map(|()| id)
+    }
+
     pub(crate) fn is_global(&self) -> bool {
         self.format & GLOBAL != 0
     }
@@ -75,12 +81,58 @@ pub struct Upload {
     /// The shard completes it, and returns it in the place of the outcome's chain value.
     pub(crate) id: AttachmentId,
     pub(crate) size: U64,
+    /// Only its edge reads it. For a forward, it begins with the id of the original.
     pub(crate) sha256: [u8; 32],
     /// For how many seconds a message may name it.
     pub(crate) keep_s: U32,
     /// The bytes that the tenant and the user may have on this shard.
     pub(crate) tenant_most: U64,
     pub(crate) user_most: U64,
+}
+
+/// The edit that takes a file off the message `parent`.
+///
+/// The edit's body depends on when the edge has read the message. So the command's entry has [`Self::MARK`] and the file's
+/// id as its body, by which a retry is recognized.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileRemoval<'a> {
+    /// The room's epoch and head when the edge read the message.
+    pub(crate) epoch: u64,
+    pub(crate) head: u64,
+    /// The entry's user wrote the message.
+    pub(crate) is_own: bool,
+    /// The encoded id of the file, and then that of its preview if it has one.
+    pub(crate) ids: &'a [u8],
+    /// The message's current body without the file.
+    pub(crate) body: &'a [u8],
+}
+
+impl<'a> FileRemoval<'a> {
+    /// No JSON begins with it.
+    pub(crate) const MARK: &'static [u8] = &[0];
+    pub(crate) const IDS_MAX: usize = 2;
+
+    #[cold]
+    pub(crate) fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
+        out.put_u64(self.epoch)?;
+        out.put_u64(self.head)?;
+        out.put_u8(self.is_own.into())?;
+        out.put_short(self.ids)?;
+        out.put_long(self.body)
+    }
+
+    #[cold]
+    pub(crate) fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let epoch = fields.u64()?;
+        let head = fields.u64()?;
+        let is_own @ 0..=1 = fields.u8()? else { return Err(Malformed) };
+        let ids = fields.short()?;
+        if !(1..=Self::IDS_MAX).contains(&AttachmentId::all(ids).len()) {
+            return Err(Malformed);
+        }
+
+        Ok(Self { epoch, head, is_own: is_own == 1, ids, body: fields.long()? })
+    }
 }
 
 /// The limit that an upload exceeds. Its outcome has this in `seq`.
@@ -199,7 +251,7 @@ impl Sweep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AttachmentQuery<'a> {
     /// The head has `older` if an attachment is served. If only another region can have its row, the answer has the
-    /// entry `seq` instead.
+    /// entry `seq` instead. From release 4, the numbers of a served one are its size and 1.
     Find { tenant: TenantId, room: &'a str, id: &'a AttachmentId, seq: u64 },
     /// Three items: the next cursor, each tenant's stored bytes, and [`Garbage`]. The first and the last cursor are empty.
     /// The head has `older` if an upload is due by the edge's time, but not yet by the shard's.

@@ -302,7 +302,7 @@ pub struct Thread {
     /// The message's number among its parent's replies, from 1 and without gaps. Zero if it is not
     /// a reply.
     pub seq: u64,
-    /// The number of replies to this message; `last_reply` is the sequence of the newest. Both are
+    /// The number of replies that are not erased; `last_reply` is the sequence of the newest. Both are
     /// set only in answers to page queries, since a live message has no replies yet.
     pub replies: u64,
     pub last_reply: u64,

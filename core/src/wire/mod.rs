@@ -17,6 +17,7 @@ pub mod page;
 pub(crate) mod people;
 pub mod presence;
 pub mod proto;
+pub(crate) mod reactions;
 pub mod receipt;
 pub mod retention;
 pub mod rooms;

@@ -98,6 +98,8 @@ pub(crate) struct Rules {
     pub(crate) raises_edge_limit: bool,
     /// The shard records its store of attachments, lists them, and can postpone their removal.
     pub(crate) recorded_stores: bool,
+    /// A file can be removed from its message, reactions are listed with their users, and erased replies are not counted.
+    pub(crate) content: bool,
     /// The commands that repair a shard after a fork are executed. A profile has the time of its last change, and the
     /// first shard remembers the end of a block.
     pub(crate) repairs: bool,
@@ -171,6 +173,7 @@ impl Rules {
             resolves_markers: release >= 4,
             raises_edge_limit: release >= 4,
             recorded_stores: release >= 4,
+            content: release >= 4,
             repairs: release >= 4,
             placement_uses_reserve: release >= 4,
             remembers_refused_replies: release >= 4,

@@ -24,6 +24,10 @@ impl AttachmentStore for Names {
         SignedUrl { url: object.into(), headers: Vec::new() }
     }
 
+    fn sign_copy(&self, object: &str, _: UrlValidity, original: &str) -> Option<SignedUrl> {
+        Some(SignedUrl { url: object.into(), headers: vec![("original", original.into())] })
+    }
+
     fn sign_download(&self, object: &str, _: UrlValidity, _: &str, _: &str) -> String {
         object.into()
     }
@@ -130,4 +134,124 @@ fn a_shard_of_an_earlier_release_gets_no_upload_and_no_sweep() {
     assert_eq!(ada.call(&mut harness, "upload", file()).unwrap_err()["code"], 12006);
     assert_eq!(sweep(&mut harness, |_| false), BTreeSet::new());
     ada.send(&mut harness, "team", "it still works");
+}
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// Sends a message with one file. Returns the fields that name both.
+fn send_file(harness: &mut Harness, user: &mut User) -> Value {
+    let id = upload(harness, user);
+    let message = json!({"room": "team", "body": {"attachments": [{"id": id}]}, "attachments": [id]});
+    json!({"room": "team", "seq": user.ok(harness, "publish", message)["seq"], "attachment": id})
+}
+
+fn ids(files: &[&Value]) -> BTreeSet<String> {
+    files.iter().map(|file| file["attachment"].as_str().unwrap().into()).collect()
+}
+
+#[test]
+fn a_forwarded_file_outlives_its_first_message_and_ends_with_its_last() {
+    let harness = &mut harness();
+    add_store(harness, HOUR);
+    let (mut ada, mut bob) = team(harness);
+    let original = send_file(harness, &mut ada);
+    bob.ok(harness, "room_create", json!({"room": "own"}));
+
+    let forward = json!({"room": "own", "from_room": "team", "attachment": original["attachment"]});
+    let copy = bob.ok(harness, "forward", forward.clone());
+    assert_eq!(copy["headers"][0]["value"], bob.ok(harness, "download", original.clone())["url"]);
+    let sent = bob.ok(harness, "publish", json!({"room": "own", "body": 1, "attachments": ids(&[&copy])}));
+
+    ada.ok(harness, "erase", json!({"room": "team", "seq": original["seq"]}));
+    assert_eq!(bob.error(harness, "forward", forward), "attachment_unknown");
+    assert_eq!(sweep(harness, |_| false), ids(&[&original]));
+    assert_eq!(harness.edge(0).attachment_bytes().next().unwrap().1, 1);
+    bob.ok(harness, "download", json!({"room": "own", "attachment": copy["attachment"]}));
+
+    bob.ok(harness, "erase", json!({"room": "own", "seq": sent["seq"]}));
+    assert_eq!(sweep(harness, |_| false), ids(&[&copy]));
+}
+
+#[test]
+fn a_forward_needs_access_to_both_rooms() {
+    let harness = &mut harness();
+    add_store(harness, HOUR);
+    let (mut ada, _) = team(harness);
+    let original = send_file(harness, &mut ada);
+    let mut eve = harness.user(0, "eve");
+    eve.ok(harness, "room_create", json!({"room": "own"}));
+
+    let from = |room: &str| json!({"room": "own", "from_room": room, "attachment": original["attachment"]});
+    assert_eq!(eve.error(harness, "forward", from("team")), "not_member");
+    assert_eq!(eve.error(harness, "forward", from("own")), "attachment_unknown");
+    assert_eq!(ada.error(harness, "forward", from("team")), "not_member");
+}
+
+#[test]
+fn a_moderator_removes_a_file_with_its_preview_and_the_rest_of_the_message_stays() {
+    let harness = &mut harness();
+    add_store(harness, HOUR);
+    let (mut ada, mut bob) = team(harness);
+    let [id, preview, other] = [(); 3].map(|()| upload(harness, &mut bob));
+    let sent =
+        bob.ok(harness, "publish", json!({"room": "team", "body": 1, "attachments": [id, preview, other]}));
+    let body =
+        json!({"attachments": [{"id": id, "preview": {"id": preview}}, 7, {"id": other}], "text": "new"});
+    bob.ok(harness, "edit", json!({"room": "team", "seq": sent["seq"], "body": body}));
+
+    let file = json!({"room": "team", "seq": sent["seq"], "attachment": id});
+    ada.ok(harness, "attachment_remove", file.clone());
+    let page =
+        bob.ok(harness, "history", json!({"room": "team", "current": true, "consistency": "linearizable"}));
+    assert_eq!(page["messages"][0]["body"], json!({"attachments": [7, {"id": other}], "text": "new"}));
+    assert_eq!(bob.error(harness, "download", file), "attachment_unknown");
+
+    restart_from_checkpoint(harness);
+    assert_eq!(sweep(harness, |_| false), BTreeSet::from([id, preview]));
+    assert_eq!(harness.edge(0).attachment_bytes().next().unwrap().1, 1);
+}
+
+#[test]
+fn a_member_cannot_remove_the_file_of_another_user() {
+    let harness = &mut harness();
+    add_store(harness, HOUR);
+    let (mut ada, mut bob) = team(harness);
+    let others = send_file(harness, &mut ada);
+    let own = send_file(harness, &mut bob);
+    assert_eq!(bob.error(harness, "attachment_remove", others.clone()), "forbidden");
+
+    let misplaced = json!({"room": "team", "seq": own["seq"], "attachment": others["attachment"]});
+    assert_eq!(bob.error(harness, "attachment_remove", misplaced), "attachment_unknown");
+
+    let body = json!({"attachments": [{"id": own["attachment"], "preview": {"id": others["attachment"]}}]});
+    bob.ok(harness, "edit", json!({"room": "team", "seq": own["seq"], "body": body}));
+    bob.ok(harness, "attachment_remove", own.clone());
+    assert_eq!(sweep(harness, |_| false), ids(&[&own]));
+}
+
+#[test]
+fn a_retried_removal_gets_its_first_result_after_another_edit() {
+    let harness = &mut harness();
+    add_store(harness, HOUR);
+    let (mut ada, _) = team(harness);
+    let mut removal = send_file(harness, &mut ada);
+    removal["idempotency_key"] = "once".into();
+
+    let first = ada.ok(harness, "attachment_remove", removal.clone());
+    ada.ok(harness, "edit", json!({"room": "team", "seq": removal["seq"], "body": 2}));
+    assert_eq!(ada.ok(harness, "attachment_remove", removal)["seq"], first["seq"]);
+}
+
+#[test]
+fn a_download_gets_a_longer_lifetime_up_to_the_limit() {
+    let harness = &mut harness();
+    add_store(harness, HOUR);
+    let (mut ada, _) = team(harness);
+    let mut file = send_file(harness, &mut ada);
+
+    let [usual, longer, longest] = [1, 3_600, u32::MAX].map(|seconds| {
+        file["lifetime"] = seconds.into();
+        ada.ok(harness, "download", file.clone())["expires_at"].as_str().unwrap().parse::<u64>().unwrap()
+    });
+    assert_eq!([longer, longest].map(|end| (end - usual) / 60_000), [55, 355]);
 }

@@ -6,6 +6,7 @@ mod attachments;
 mod capacity;
 mod causes;
 pub(crate) mod changes;
+mod content;
 mod encrypted;
 mod erased_entries;
 mod erased_reactions;

@@ -415,8 +415,7 @@ impl World<'_> {
 
     /// Tells the model which ops may be of release 3.
     pub(crate) fn report_release(&mut self, place: Place) {
-        let is_used =
-            self.users.api.as_ref().is_some_and(|api| api.has_regions) && self.shard_at(place) >= SHARD;
+        let is_used = self.users.api.is_some() && self.shard_at(place) >= SHARD;
         if is_used && let Some(view) = self.view_of(place).filter(|view| view.release == STRICT_RELEASE) {
             self.api().workloads.iter_mut().for_each(|workload| workload.note_release_3(view.op));
         }
@@ -483,7 +482,9 @@ impl World<'_> {
         }
         let frame = self.api().decode(user, payload);
         let (client, now) = (user - self.api().first, self.now);
-        if let Some((reply, store)) = frame.get("upload").zip(self.users.store.as_mut()) {
+        if let Some((reply, store)) =
+            frame.get("upload").or(frame.get("forward")).zip(self.users.store.as_mut())
+        {
             store.put(reply, now);
             self.tally_upload(self.users.users[user].tenant);
         }

@@ -842,7 +842,6 @@ pub struct Revocation {
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-#[cfg(test)]
 pub struct Commit {
     #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
     pub seq: u64,
@@ -1309,6 +1308,7 @@ pub struct Event {
     pub parent: Option<u64>,
     #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
     pub thread_seq: Option<u64>,
+    /// The replies that are not erased.
     #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
     pub replies: Option<u64>,
     #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
@@ -1732,7 +1732,6 @@ pub struct UploadRequest {
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-#[cfg(test)]
 pub struct UploadUrl {
     /// Takes the file in a PUT request with these headers.
     pub url: String,
@@ -1750,7 +1749,6 @@ pub struct UploadUrl {
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-#[cfg(test)]
 pub struct Header {
     pub name: String,
     pub value: String,
@@ -1774,6 +1772,82 @@ pub struct DownloadRequest {
     pub consistency: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
+    /// The seconds for which the URL should work, as for a player. The server limits them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lifetime: Option<u32>,
+}
+
+#[derive(Clone, Debug, Default, serde::Serialize)]
+#[non_exhaustive]
+pub struct ForwardRequest {
+    /// The room in which the copy can be named.
+    pub room: String,
+    /// The room that has the file.
+    pub from_room: String,
+    pub attachment: String,
+    /// Its message. A global room needs it for a file from another region.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from_seq: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, serde::Serialize)]
+#[non_exhaustive]
+pub struct AttachmentRemoveRequest {
+    pub room: String,
+    /// A UUIDv7 or ULID that makes a retry safe.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// Any text in place of `key`, with a weaker guarantee.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idempotency_key: Option<String>,
+    pub seq: u64,
+    pub attachment: String,
+    /// The epoch that the room must have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, serde::Serialize)]
+#[non_exhaustive]
+pub struct ReactionsRequest {
+    pub room: String,
+    pub seq: u64,
+    /// Lists only this emoji.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub emoji: Option<String>,
+    /// The `after` of the previous page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
+    /// 100 by default, at most 200. The reactions of a page's last user can exceed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub floors: Option<std::collections::BTreeMap<u32, u64>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consistency: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ReactionPage {
+    pub reactions: Vec<UserReaction>,
+    pub more: bool,
+    /// Present with `more`.
+    pub after: Option<String>,
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
+    pub op: u64,
+    pub shard: u32,
+}
+
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct UserReaction {
+    pub user: String,
+    pub emoji: String,
 }
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]

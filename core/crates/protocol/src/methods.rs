@@ -76,6 +76,8 @@ macro_rules! features {
 }
 
 features! {
+    Content      "content"
+    // The features above need shard release 4.
     Conditions   "conditions"
     EraseEntries "erase_entries"
     DirectUsers  "direct_users"
@@ -250,7 +252,13 @@ methods! {
     Upload          upload            Room       Write         (Attachments) (Repeatable)
         [room size sha256 content_type epoch]
     Download        download          Room       Read          (Attachments) (Repeatable)
-        [room attachment seq name floor floors consistency epoch]
+        [room attachment seq name floor floors consistency epoch lifetime]
+    Forward         forward           Room       Write         (Content)     (Repeatable)
+        [room from_room attachment from_seq]
+    AttachmentRemove attachment_remove Room      Write         (Content)     (Keyed Conditional)
+        [room key idempotency_key seq attachment epoch]
+    Reactions       reactions         Room       Read          (Content)     (Repeatable)
+        [room seq emoji after limit floor floors consistency epoch]
 }
 
 impl Method {
@@ -291,6 +299,8 @@ impl Method {
             Self::Erase => &["emoji"],
             Self::Edit => &["attachments"],
             Self::Upload => &["type"],
+            Self::Forward => &["epoch"],
+            Self::AttachmentRemove => &["attachments", "body", "expect_seq"],
             Self::Signal => &["users", "epoch"],
             Self::RoomDelete => &["seq", "user"],
             Self::Publish => &["thread", "users"],

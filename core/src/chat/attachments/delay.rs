@@ -34,7 +34,7 @@ impl Chat {
     pub(super) fn postpone(&mut self, tenant: TenantId, id: &AttachmentId, delay_s: u32) -> bool {
         let source = &mut Source::fetched();
         let Some(old) = self.attachment(source, tenant, id) else { return false };
-        if self.is_postponed(source, tenant, old.owner, id) {
+        if old.is_removed() || self.is_postponed(source, tenant, old.owner, id) {
             return false;
         }
 

@@ -7,6 +7,7 @@
 pub mod comparison;
 mod delay;
 mod record;
+mod removal;
 mod returned;
 mod sweep;
 
@@ -15,9 +16,9 @@ use zerocopy::IntoBytes as _;
 pub(super) use self::record::list;
 pub(super) use self::sweep::sweep;
 use super::answer::{begin, refuse};
-use super::ids::{Position, RoomId};
+use super::ids::{Position, RoomId, Seq};
 use super::rows::attachments::{Attachment, TENANT, attachment_key, due_key};
-use super::rows::messages::{ATTACHED, Summary};
+use super::rows::messages::{ATTACHED, FILE_REMOVED, Summary};
 use super::rows::{Claim, Tag, key_of};
 use super::state::Phase;
 use super::tables::{self};
@@ -263,10 +264,13 @@ impl Chat {
         due_s <= self.forest.rows.clock() / SECOND
     }
 
-    /// Whether history has its message.
+    /// Whether it belongs to a message that history has.
     #[inline(never)]
     fn serves_attachment(&self, source: &mut Source<'_>, it: &Attachment) -> bool {
-        !it.is_unused() && self.is_retained(it.message()) && !self.is_erased_message(source, it.message())
+        !it.is_unused()
+            && !it.is_removed()
+            && self.is_retained(it.message())
+            && !self.is_erased_message(source, it.message())
     }
 }
 
@@ -284,14 +288,22 @@ pub(super) fn find(
     let is_own = chat.has_scope(source, room, id.scope);
     let found = is_own.then(|| chat.attachment(source, chat.room_row(room).tenant, id)).flatten();
     let is_served = found.is_some_and(|it| it.room == room && chat.serves_attachment(source, &it));
+    // Only the region with a message's rows removes its files.
+    let may_be_remote = is_own
+        && found.is_none()
+        && seq > 0
+        && id.is_global()
+        && chat.is_global(room)
+        && !chat.summary(source, chat.entry_at(room, Seq(seq))).shows(FILE_REMOVED);
     source.check()?;
-    if is_own && found.is_none() && seq > 0 && id.is_global() && chat.is_global(room) {
+    if may_be_remote {
         return history::from_sequence(chat, room, seq, 1, None, blocks, answer);
     }
 
     if !is_served {
         refuse(chat, ErrorCode::AttachmentUnknown, Some(room), answer);
-    } else if let Some(page) = begin(chat, None, Some(room), answer) {
+    } else if let Some(mut page) = begin(chat, None, Some(room), answer) {
+        page.set_numbers([found.map_or(0, |it| it.size), 1]);
         page.finish_both(false, true);
     }
     Ok(())

@@ -97,8 +97,8 @@ pub(in crate::chat) fn list(
     for (key, value) in rows.iter().take(LISTED_MAX) {
         let tenant = if lists_due { AttachmentIndex::unpack(value).tenant } else { tenant_of(key) };
         let attachment = (!lists_due).then(|| Attachment::unpack(value));
-        let is_served =
-            attachment.is_some_and(|it| !it.is_unused() && chat.serves_files(source, it.message()));
+        let is_served = attachment
+            .is_some_and(|it| !it.is_unused() && !it.is_removed() && chat.serves_files(source, it.message()));
 
         // No sweep here removes its object, so the row must not hide that the other shard has lost it.
         if !is_served && !chat.has_bucket_of(tenant, &id_of(key)) {

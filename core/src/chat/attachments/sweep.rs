@@ -150,6 +150,8 @@ impl Search<'_, '_> {
                     garbage.removes = 0;
                     garbage.forgets = 0;
                 }
+                // Like an erasure, a removal is never postponed.
+                Some(it) if it.is_removed() => {}
                 // It stays due. It counts as an item, because only a full page has a cursor.
                 Some(it) if chat.holds_upload(&mut self.source, tenant, &garbage.id, &it) => {
                     self.left -= 1;

@@ -385,6 +385,7 @@ impl Chat {
             }
             (None, Some(_)) => {
                 self.put_summary(added, Summary { flags: ERASED, ..Summary::default() });
+                parent.inspect(|parent| self.uncount_reply(*parent));
             }
             // The log may have its text.
             (Some(_), Some(_)) => self.forest.note_removal(),

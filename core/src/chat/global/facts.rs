@@ -70,7 +70,7 @@ impl Chat {
                 self.put_fact(id, &Fact { code: is_on.into(), ..Fact::of(Field::Reaction, emoji) });
                 self.note_latest(self.entry_at(id, Seq(entry.parent)), entry.user, self.newest_id(id), emoji);
             }
-            Change::Edit { .. } => {
+            Change::Edit { .. } | Change::RemoveFile(_) => {
                 self.note_latest(self.entry_at(id, Seq(entry.parent)), "", self.newest_id(id), 0);
             }
             // Only `set_member` knows what it has changed.

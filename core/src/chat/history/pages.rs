@@ -492,13 +492,15 @@ fn event<'a>(
 ) -> Result<Entry<'a>, Malformed> {
     let mut event = records::entry_in(&chat.forest, room, record)?;
     let base = record.seq - event.seq;
+    let found = threads.binary_search_by_key(&Position(record.seq), |(position, _)| *position);
+    let summary = found.ok().map(|at| &threads[at].1);
     if let Some((_, thread)) = chat.legacy.threads.find(&chat.forest, room.id, record.seq) {
-        event.message.thread.replies = thread.count.get();
+        event.message.thread.replies =
+            thread.count.get().saturating_sub(summary.map_or(0, |it| it.erased_replies));
         event.message.thread.last_reply = thread.last.get() - base;
-    } else if let Ok(at) = threads.binary_search_by_key(&Position(record.seq), |(position, _)| *position) {
-        let Summary { replies, last_reply, .. } = threads[at].1;
-        event.message.thread.replies = replies;
-        event.message.thread.last_reply = last_reply.0.saturating_sub(base);
+    } else if let Some(summary) = summary {
+        event.message.thread.replies = summary.replies.saturating_sub(summary.erased_replies);
+        event.message.thread.last_reply = summary.last_reply.0.saturating_sub(base);
     }
     Ok(event)
 }

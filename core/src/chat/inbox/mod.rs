@@ -1,6 +1,7 @@
 //! The inbox: a user's rooms by their last message, with unread counts.
 
 mod hiding;
+mod last_message;
 pub(super) mod marker_counts;
 mod read_markers;
 
@@ -9,12 +10,11 @@ use alloc::vec::Vec;
 
 use super::answer::Page;
 use super::history::budget::{BLOCKS_MAX, Needed};
-use super::ids::{Person, Position, RoomId};
+use super::ids::{Person, RoomId};
 use super::messages::annotated::Annotated;
 use super::rows::members::Member;
-use super::rows::messages::Summary;
 use super::tables::records::{self, RoomFields};
-use super::tables::{self, HAS_PARTS, RoomText};
+use super::tables::{self, RoomText};
 use super::{Chat, NEVER_FULL, history, matches_pattern};
 use crate::machine::Unanswered;
 use crate::pool::Full;
@@ -110,17 +110,22 @@ pub(super) fn answer(
 
     rooms.sort_unstable_by(|a, b| b.cmp(a));
     let wanted = rooms.len().min(limit as usize);
+    source.check()?;
+    let ids = Vec::from_iter(rooms[..wanted].iter().map(|(_, at)| all[*at].0));
+    let positions = last_message::positions(chat, &ids, blocks)?;
+    let mut source = Source::new(blocks);
+
     // Counting blocks takes a search of the runs for each room, which a short page can do without.
     let counts_blocks = wanted * BLOCKS_PER_ROOM > BLOCKS_MAX as usize;
     let mut needed = Needed::default();
     let mut shown = Vec::with_capacity(wanted);
-    for &(time, at) in &rooms[..wanted] {
+    for (&(time, at), position) in rooms.iter().zip(positions) {
         if needed.blocks + BLOCKS_PER_ROOM > BLOCKS_MAX as usize {
             break;
         }
 
         let id = all[at].0;
-        let last = if chat.withholds(id) { None } else { last_of(chat, &mut source, id) };
+        let last = position.map(|position| last_message::annotate(chat, &mut source, id, position));
         let state = chat.membership(id, Some(&all[at].1));
         let personal = patterns.map(|_| personal(&mut source, id, &state).unwrap_or_default());
         let rest = personal.map(|personal| rest_of(chat, &mut source, id, &personal)).unwrap_or_default();
@@ -194,20 +199,6 @@ fn put_rooms(
         }
     }
     Ok(())
-}
-
-/// A room's last message with its latest edit.
-fn last_of(chat: &Chat, source: &mut Source<'_>, id: RoomId) -> Option<Annotated> {
-    let position =
-        Some(chat.details(id).last_message.get()).filter(|last| *last >= chat.first(id)).map(Position)?;
-    let summary =
-        if chat.may_have(id, HAS_PARTS) { chat.summary(source, id.at(position)) } else { Summary::default() };
-
-    Some(Annotated {
-        position,
-        edit: chat.latest_edit(source, id.at(position), &summary),
-        reactions: Vec::new(),
-    })
 }
 
 /// Encodes the number of a direct room's users, and their names in order.

@@ -15,8 +15,9 @@ use crate::machine::Unanswered;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::{Bytes, Life, Source, concat};
 use crate::types::TenantId;
+use crate::wire::attachments::FileRemoval;
 use crate::wire::chat::Publish;
-use crate::wire::rooms::KIND_MEMBER;
+use crate::wire::rooms::{KIND_EDIT, KIND_MEMBER};
 
 const KEPT: u64 = 86_400 * SECOND;
 
@@ -118,8 +119,11 @@ impl Chat {
 
         let digest = history::read_one(self, id, position, blocks, |record| {
             let entry = records::event(&self.forest, record)?;
-            let is_altered = entry.kind == KIND_MEMBER
-                && records::as_reader(retry.body).is_some_and(|body| body == entry.body);
+            let is_altered = match entry.kind {
+                KIND_MEMBER => records::as_reader(retry.body).is_some_and(|body| body == entry.body),
+                KIND_EDIT => retry.body.starts_with(FileRemoval::MARK),
+                _ => false,
+            };
             let body = chain::salted(&entry.salt, if is_altered { retry.body } else { entry.body });
             let first = Publish {
                 kind: entry.kind,

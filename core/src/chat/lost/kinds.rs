@@ -57,6 +57,7 @@ pub(super) fn loss_of(action: &Action<'_>) -> Loss {
             Change::Update(_) | Change::Member { .. } | Change::Depart => Repeat(Topic::Rooms),
             Change::Create { .. } => Report("new rooms"),
             Change::Edit { .. } => Report("edits"),
+            Change::RemoveFile(_) => Report("removals of files"),
             Change::React { .. } => Report("reactions"),
             Change::Report => Report("reports of abuse"),
             Change::Handshake { .. } => Report("handshakes of encrypted rooms"),

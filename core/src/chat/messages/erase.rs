@@ -88,6 +88,9 @@ impl Chat {
             self.mark_erased(target);
         }
 
+        if let Some(parent) = finding.parent_of_erased().filter(|_| !is_erased) {
+            self.uncount_reply(self.entry_at(id, Seq(parent)));
+        }
         self.erase_copies(message, target.position, erase.author, finding);
         self.erase_key(target, erase.author, erase.of);
         if erase.now {
@@ -121,6 +124,9 @@ impl Chat {
         } else {
             self.summary(source, self.entry_at(id, Seq(erase.seq)));
             self.store_record(source);
+            if let Some(parent) = finding.parent_of_erased() {
+                self.summary(source, self.entry_at(id, Seq(parent)));
+            }
         }
     }
 

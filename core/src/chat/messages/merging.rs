@@ -5,7 +5,7 @@
 use zerocopy::IntoBytes as _;
 
 use super::erase::has_parts;
-use crate::chat::ids::{MessageId, RoomId, Seq};
+use crate::chat::ids::{MessageId, Position, RoomId, Seq};
 use crate::chat::rows::global::{Trace, latest_key, ranked_key};
 use crate::chat::rows::messages::{ERASED, part_key};
 use crate::chat::state::{Chat, Turn};
@@ -85,6 +85,9 @@ impl Chat {
         self.reserve_erasure(entry, user, has_parts(flags))?;
         if trace.kind == KIND_MESSAGE {
             self.erase_rows(turn, entry, flags, has_parts(flags));
+            if trace.parent != Position::NONE && flags & ERASED == 0 {
+                self.uncount_reply(entry.room.at(trace.parent));
+            }
         } else {
             self.mark_erased(entry);
         }
@@ -166,7 +169,9 @@ impl Chat {
         let Some(trace) = self.trace(source, entry) else { return };
 
         let id = entry.room;
-        self.is_of_erased(source, id, &trace);
+        if trace.is_part() || trace.parent != Position::NONE {
+            self.summary(source, id.at(trace.parent));
+        }
         if trace.kind == KIND_REACTION {
             let emoji = self.emoji_of(source, entry);
             self.fetch_merged_reaction(source, id.at(trace.parent), trace.author(), emoji);

@@ -10,6 +10,7 @@ mod handshakes;
 mod merging;
 mod publish;
 pub(super) mod reactions;
+pub(super) mod reactors;
 
 use super::ids::{MessageId, Position, RoomId, Seq};
 use super::{Chat, Refusal};
@@ -26,7 +27,7 @@ pub(crate) struct ReadAt {
 
 impl Chat {
     /// Checks the message of an edit or a reaction.
-    fn target(&self, id: RoomId, seq: Seq, read_at: ReadAt) -> Result<MessageId, Refusal> {
+    pub(super) fn target(&self, id: RoomId, seq: Seq, read_at: ReadAt) -> Result<MessageId, Refusal> {
         let room = self.room_row(id);
         let message = self.entry_at(id, seq);
 

@@ -17,6 +17,11 @@ use crate::wire::attachments::AttachmentId;
 
 /// The owner under which a whole tenant is counted. No fingerprint is zero.
 pub(crate) const TENANT: u64 = 0;
+/// The `due_s` of an attachment that was removed from its message.
+const REMOVED: u64 = u64::MAX;
+/// The second under which a sweep finds such an attachment. The row of its upload's due time stays, because until then
+/// the object can be put again.
+const DUE_AT_ONCE: u64 = 1;
 
 packed! {
     pub(crate) struct Attachment {
@@ -46,6 +51,10 @@ packed! {
 impl Attachment {
     pub(crate) fn is_unused(&self) -> bool {
         self.position == Position::NONE
+    }
+
+    pub(crate) fn is_removed(&self) -> bool {
+        self.due_s == REMOVED
     }
 
     pub(crate) fn message(&self) -> MessageId {
@@ -108,6 +117,14 @@ impl Chat {
             false => key_of(Tag::Attached as u8, it.message(), id.as_bytes()),
         };
         self.forest.rows.put(&index, Life::ENDLESS, &AttachmentIndex { tenant }.pack());
+    }
+
+    /// Takes an attachment from its message, and leaves it to the next sweep.
+    pub(in crate::chat) fn put_removed(&mut self, tenant: TenantId, id: &AttachmentId, it: Attachment) {
+        let rows = &mut self.forest.rows;
+        rows.put(&attachment_key(tenant, id), Life::ENDLESS, &Attachment { due_s: REMOVED, ..it }.pack());
+        rows.remove(&key_of(Tag::Attached as u8, it.message(), id.as_bytes()));
+        rows.put(&due_key(DUE_AT_ONCE, id), Life::ENDLESS, &AttachmentIndex { tenant }.pack());
     }
 
     pub(in crate::chat) fn uploaded(

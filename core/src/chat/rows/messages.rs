@@ -6,14 +6,17 @@ use super::notes::ErasingNote;
 use super::packed::{Packed as _, packed};
 use super::{ANNOTATIONS, Note, Tag, key_of, message_of, number_of};
 use crate::chat::ids::{MessageId, Position, RoomId, Seq};
+use crate::chat::names::is_alias;
 use crate::chat::tables::{self, HAS_PARTS, number, records};
-use crate::chat::{Chat, StoredName};
+use crate::chat::{Chat, StoredName, is_long_name};
 use crate::store::history::record::{Record, State};
 use crate::store::rows::{Bytes, Life, Owner, Source, concat};
 use crate::wire::rooms::{KIND_EDIT, KIND_REACTION};
 
 /// The kind of part that lists one user's reactions. Edits and reactions have the kind of their entry.
 const OWN: u8 = 0;
+/// The kind of part that has the long name of a user who reacts, by its alias.
+const LONG_NAME: u8 = 1;
 
 /// The flags of a [`Summary`].
 pub(crate) const ERASED: u64 = 1;
@@ -23,6 +26,7 @@ pub(crate) const REACTED: u64 = 4;
 pub(crate) const REACTED_EARLIER: u64 = 8;
 pub(crate) const MENTIONS: u64 = 16;
 pub(crate) const ATTACHED: u64 = 32;
+pub(crate) const FILE_REMOVED: u64 = 512;
 
 packed! {
     /// What has become of a message.
@@ -33,6 +37,8 @@ packed! {
         /// The replies of a thread that has no lane, including those that retention has removed.
         replies: u64,
         last_reply: Position,
+        /// Those of a thread with a lane too. It is stored only if it is not zero, because release 3 lacks it.
+        erased_replies: u64,
     }
 
     /// The number of a message's reactions with one emoji. The emoji's text follows.
@@ -62,6 +68,15 @@ pub(crate) fn part_position(key: &[u8]) -> Option<Position> {
 
 fn own_key(message: MessageId, user: &str) -> Bytes {
     key_of(Tag::Part as u8, message, &concat(&[&[OWN], StoredName::of(user).as_bytes()]))
+}
+
+/// The start of the keys that list each user's reactions to a message. The user's stored name follows.
+pub(crate) fn reactors_prefix(message: MessageId) -> Bytes {
+    own_key(message, "")
+}
+
+fn long_name_key(message: MessageId, alias: &[u8]) -> Bytes {
+    key_of(Tag::Part as u8, message, &concat(&[&[LONG_NAME], alias]))
 }
 
 fn emoji_key(message: MessageId, emoji: u64) -> Bytes {
@@ -119,7 +134,9 @@ impl Chat {
 
     pub(in crate::chat) fn put_summary(&mut self, message: MessageId, summary: Summary) {
         let life = self.life_of(self.next_entry(message.room));
-        self.forest.rows.put(&key_of(Tag::Message as u8, message, &[]), life, &summary.pack());
+        let value = summary.pack();
+        let length = value.len() - usize::from(summary.erased_replies == 0);
+        self.forest.rows.put(&key_of(Tag::Message as u8, message, &[]), life, &value[..length]);
     }
 
     /// Lists an edit or a reaction with its idempotency key and its author, so that its message's erasure finds it.
@@ -163,6 +180,33 @@ impl Chat {
         self.row_or_empty(source, &own_key(message, user)).as_chunks().0.to_vec()
     }
 
+    /// The name of a user who has a reaction to a message. Release 3 has not kept long names.
+    pub(in crate::chat) fn reactor_name(
+        &self,
+        source: &mut Source<'_>,
+        message: MessageId,
+        stored: &[u8],
+    ) -> Option<Bytes> {
+        if is_alias(stored) {
+            self.row(source, &long_name_key(message, stored))
+        } else {
+            Some(concat(&[stored]))
+        }
+    }
+
+    /// The form in which a message shows the emoji with this fingerprint.
+    pub(in crate::chat) fn emoji_text(
+        &self,
+        source: &mut Source<'_>,
+        message: MessageId,
+        emoji: u64,
+    ) -> Bytes {
+        let row = self.row_or_empty(source, &emoji_key(message, emoji));
+        let mut text = &row[..];
+        EmojiCount::take(&mut text);
+        concat(&[text])
+    }
+
     /// Fetches what [`Self::set_reaction`] reads.
     #[inline(never)]
     pub(in crate::chat) fn fetch_emoji(
@@ -195,6 +239,14 @@ impl Chat {
         }
 
         self.forest.rows.put(&own_key(message, user), life, own.as_flattened());
+        if is_long_name(user) && self.rules().content {
+            self.forest.rows.put(
+                &long_name_key(message, StoredName::of(user).as_bytes()),
+                life,
+                user.as_bytes(),
+            );
+        }
+
         let key = emoji_key(message, emoji);
         let row = self.row(source, &key).unwrap_or_default();
         let mut shown = &row[..];

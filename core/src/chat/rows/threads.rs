@@ -64,6 +64,14 @@ impl Chat {
         number
     }
 
+    /// Takes an erased reply out of its parent's count. The reply keeps its number.
+    pub(in crate::chat) fn uncount_reply(&mut self, parent: MessageId) {
+        if self.rules().content && self.is_retained(parent) {
+            self.change_summary(parent, &mut |summary| summary.erased_replies += 1);
+            self.flag_room(parent.room, HAS_THREADS);
+        }
+    }
+
     /// The position of a reply by its number in a thread without a lane, or none if retention has removed the reply.
     pub(in crate::chat) fn reply_position(
         &self,

@@ -110,6 +110,7 @@ impl Chat {
             Change::Member { .. }
             | Change::Create { .. }
             | Change::Edit { .. }
+            | Change::RemoveFile(_)
             | Change::Report
             | Change::Handshake { .. }
             | Change::Depart => false,

@@ -157,6 +157,32 @@ pub(crate) enum Request<'a> {
     Encryption(EncryptionRequest<'a>),
     Upload(Box<NewUpload>),
     Download(Box<NewDownload>, Consistency),
+    Forward(Box<Original>),
+    RemoveFile(MessageFile, Option<Key>),
+    Reactions(Box<ReactionRange>, Consistency),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MessageFile {
+    pub(crate) id: AttachmentId,
+    /// Its message. A read may give zero.
+    pub(crate) seq: u64,
+}
+
+/// The file that is forwarded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Original {
+    pub(crate) room: String,
+    pub(crate) file: MessageFile,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ReactionRange {
+    pub(crate) seq: u64,
+    /// A fingerprint, or zero for all.
+    pub(crate) emoji: u64,
+    pub(crate) after: Vec<u8>,
+    pub(crate) limit: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -169,10 +195,10 @@ pub(crate) struct NewUpload {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NewDownload {
-    pub(crate) id: AttachmentId,
-    /// Its message, or zero.
-    pub(crate) seq: u64,
+    pub(crate) file: MessageFile,
     pub(crate) name: String,
+    /// The seconds for which the URL should work, or zero.
+    pub(crate) lifetime_s: u64,
 }
 
 /// The requests that need the feature `encryption`.

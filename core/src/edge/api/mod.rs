@@ -18,8 +18,9 @@ pub(crate) use self::arguments::{Arguments, Given, ListedMember, NOT_A_CHAIN, Re
 pub(crate) use self::body::{Text, check_portable, unquote};
 pub(crate) use self::command::{
     After, ChangeRange, Command, Conditions, Consistency, EncryptionRequest, GlobalRequest, HistoryRange,
-    InboxRange, Login, MemberChange, Mentions, NamePage, NewDownload, NewMessage, NewRoom, NewSettings,
-    NewUpload, PAGE_MAX, PeopleRequest, PresenceMode, Reaction, Request, Since, SubscribeOptions,
+    InboxRange, Login, MemberChange, Mentions, MessageFile, NamePage, NewDownload, NewMessage, NewRoom,
+    NewSettings, NewUpload, Original, PAGE_MAX, PeopleRequest, PresenceMode, Reaction, ReactionRange,
+    Request, Since, SubscribeOptions,
 };
 pub(crate) use self::cursor::{Cursor, CursorPart};
 pub(crate) use self::floors::Floors;

@@ -129,6 +129,12 @@ pub(crate) enum Reply<'a> {
     People(PeopleReply<'a>, ShardOp),
     Relay(RelayReply),
     Attachment(&'a AttachmentReply<'a>),
+    Reactions {
+        /// Each user with an emoji.
+        reactions: &'a [(&'a str, &'a str)],
+        after: Option<&'a str>,
+        at: ShardOp,
+    },
 }
 
 /// What a service must know of a token to read on behalf of its holder.

@@ -6,19 +6,21 @@ mod attachments;
 mod encryption;
 mod global;
 mod people;
+mod reactions;
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use self::attachments::attachments;
-pub(super) use self::attachments::{download, upload};
+pub(super) use self::attachments::{attachment_remove, download, forward, upload};
 pub(super) use self::encryption::{device_remove, device_set, devices, handshake, key_package_claim};
 pub(super) use self::global::{confirm, export, import};
 use self::people::mentions;
 pub(super) use self::people::{
     block, blocks, inbox_set, report, unblock, user_delete, user_deletion, user_export, user_set, users,
 };
+pub(super) use self::reactions::reactions;
 use super::arguments::Arguments;
 use super::body::check_portable;
 use super::command::{

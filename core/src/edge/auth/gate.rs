@@ -44,6 +44,9 @@ pub(crate) fn authorize(auth: &Auth, user: User, command: &mut Command<'_>) -> R
                 );
             }
         }
+        Request::Forward(original) if !user.may(&original.room, Right::Read) => {
+            return forbid("the token lacks the right `read` in `from_room`");
+        }
         Request::Global(GlobalRequest::Update(..)) if !user.is_admin => {
             return forbid(
                 "only a server token that acts as itself may add or detach a region, or name a new home",

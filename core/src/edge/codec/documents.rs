@@ -66,6 +66,7 @@ pub(crate) fn change_body(change: &Change<'_>, guard: &Guard<'_>, most: usize) -
         }
         Change::Create { .. }
         | Change::Edit { .. }
+        | Change::RemoveFile(_)
         | Change::Report
         | Change::Depart
         | Change::Handshake { .. } => {}

@@ -249,6 +249,7 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
         Reply::People(it, at) => people::reply(out, it, at)?,
         Reply::Relay(ref it) => global::reply(out, it),
         Reply::Attachment(it) => attachment(out, it),
+        Reply::Reactions { reactions, after, at } => reaction_page(out, reactions, after, at),
     }
     Ok(())
 }
@@ -274,6 +275,22 @@ fn attachment<F: Fields + ?Sized>(out: &mut F, reply: &AttachmentReply<'_>) {
         out.text("name", name);
         out.text("value", value);
     });
+}
+
+#[cold]
+fn reaction_page<F: Fields + ?Sized>(
+    out: &mut F,
+    reactions: &[(&str, &str)],
+    after: Option<&str>,
+    at: ShardOp,
+) {
+    out.objects("reactions", reactions, |out, (user, emoji)| {
+        out.text("user", user);
+        out.text("emoji", emoji);
+    });
+    out.flag("more", after.is_some());
+    after.into_iter().for_each(|after| out.text("after", after));
+    op(out, at);
 }
 
 fn op<F: Fields + ?Sized>(out: &mut F, ShardOp(shard, op): ShardOp) {
@@ -380,6 +397,8 @@ pub(super) fn event<F: Fields + ?Sized>(out: &mut F, shard: ShardId, message: &E
     }
     if message.thread.replies > 0 {
         out.big("replies", message.thread.replies);
+    }
+    if message.thread.last_reply > 0 {
         out.big("last_reply", message.thread.last_reply);
     }
     if let Some((origin, region)) = message.origin {

@@ -15,6 +15,10 @@ pub trait AttachmentStore: Debug + Send + Sync {
     fn sign_upload(&self, object: &str, validity: UrlValidity, size: u64, sha256: &[u8; 32]) -> SignedUrl;
     /// A URL whose response has this type, and is saved under this name and never shown as a page.
     fn sign_download(&self, object: &str, validity: UrlValidity, content_type: &str, name: &str) -> String;
+    /// A `PUT` without a body, at which the store copies the object `original`. `None` if the store cannot copy.
+    fn sign_copy(&self, _object: &str, _validity: UrlValidity, _original: &str) -> Option<SignedUrl> {
+        None
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +39,8 @@ pub struct SignedUrl {
 pub struct Attachments {
     pub store: Arc<dyn AttachmentStore>,
     pub url_lifetime: Duration,
+    /// The longest lifetime that a download may ask for. It never shortens `url_lifetime`.
+    pub stream_lifetime: Duration,
     /// How long an upload waits for its message. It must outlast its URL, and any request that has used that.
     pub unused: Duration,
     /// The interval of the search for objects to remove.
@@ -55,6 +61,7 @@ impl Attachments {
         Self {
             store,
             url_lifetime,
+            stream_lifetime: Duration::from_secs(6 * 3_600),
             unused,
             sweep,
             tenants: Vec::new(),

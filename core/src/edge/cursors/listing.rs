@@ -39,12 +39,14 @@ impl Listing {
         self.rooms.clear();
         for room in rooms.iter().filter(|room| room.item.state.read < room.item.state.head) {
             let state = room.item.state;
+            // Erased messages may follow a message that is older than its row.
+            let last = room.last.as_ref().filter(|(message, _)| message.time == room.item.time);
             self.rooms.push(ListedRoom {
                 tenant,
                 name: room.item.room.into(),
                 shard: room.shard,
                 op: op_of(room.shard),
-                last_message: room.last.as_ref().map_or(state.head, |(message, _)| message.seq),
+                last_message: last.map_or(state.head, |(message, _)| message.seq),
                 head: state.head,
                 ordinal: state.ordinal,
             });

@@ -1,4 +1,4 @@
-//! The methods `upload` and `download`.
+//! The methods `upload`, `forward` and `download`.
 //!
 //! Invariant: no URL is signed before the shard has agreed, and no object is served under a type that a browser runs.
 
@@ -9,7 +9,8 @@ use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use super::Call;
 use crate::edge::api::{
-    AttachmentReply, Consistency, Detail, NewDownload, NewUpload, Output, Refusal, Reply, Served, ShardOp,
+    AttachmentReply, Consistency, Detail, MessageFile, Method, NewDownload, NewUpload, Output, Refusal,
+    Reply, Served, ShardOp,
 };
 use crate::edge::config::{AttachmentLimits, Attachments, UrlValidity};
 use crate::edge::upstream::{Answer, Question, Step};
@@ -53,7 +54,7 @@ impl Call<'_> {
     /// `elsewhere` has the bytes of the tenant's other shards.
     #[cold]
     pub(crate) fn upload(&mut self, new: &NewUpload, elsewhere: u64) -> Served {
-        let (settings, limits) = self.store()?;
+        let (_, limits) = self.store()?;
         if new.size > limits.size {
             return self.exceed(ErrorCode::AttachmentTooLarge.into(), limits.size.to_string());
         }
@@ -61,16 +62,32 @@ impl Call<'_> {
         if !limits.types.is_empty() && !limits.types.iter().any(allows) {
             return self.exceed(ErrorCode::AttachmentTypeRefused.into(), limits.types.join(" "));
         }
-        let mut upload = Upload {
-            id: AttachmentId::default(),
-            size: new.size.into(),
-            sha256: new.sha256,
-            keep_s: u32::try_from(settings.unused.as_secs()).unwrap_or(u32::MAX).into(),
-            tenant_most: limits.tenant_bytes.saturating_sub(elsewhere).into(),
-            user_most: limits.user_bytes.into(),
-        };
+
+        let mut upload = Upload { size: new.size.into(), sha256: new.sha256, ..Upload::default() };
         upload.id.format = PASSIVE_TYPES.iter().position(|it| *it == new.content_type).unwrap_or(0) as u8;
-        (upload.id.origin, upload.id.random) = (self.env.origin().into(), self.sample());
+        self.submit_upload(upload, elsewhere)
+    }
+
+    /// A copy is an upload like any other, so it depends on neither the original nor its shard.
+    pub(crate) fn forward(&mut self, original: &AttachmentId, size: u64, elsewhere: u64) -> Served {
+        let (_, limits) = self.store()?;
+        if size > limits.size {
+            return self.exceed(ErrorCode::AttachmentTooLarge.into(), limits.size.to_string());
+        }
+
+        let mut upload = Upload { size: size.into(), ..Upload::default() };
+        upload.id.format = original.format & !GLOBAL;
+        original.write_to_prefix(&mut upload.sha256).expect("an id is shorter than a digest");
+        self.submit_upload(upload, elsewhere)
+    }
+
+    fn submit_upload(&mut self, mut upload: Upload, elsewhere: u64) -> Served {
+        let (settings, limits) = self.store()?;
+        upload.keep_s = u32::try_from(settings.unused.as_secs()).unwrap_or(u32::MAX).into();
+        upload.tenant_most = limits.tenant_bytes.saturating_sub(elsewhere).into();
+        upload.user_most = limits.user_bytes.into();
+        upload.id.origin = self.env.origin().into();
+        upload.id.random = self.sample();
         self.submit(Action::Attachment(self.subject(), AttachmentChange::Upload(&upload)), self.guard())
     }
 
@@ -96,7 +113,13 @@ impl Call<'_> {
         }
         let (id, _) = AttachmentId::ref_from_prefix(&outcome.chain.0).expect("a chain value is longer");
         let (object, validity) = (id.object(self.user.tenant), validity(settings, outcome.time));
-        let signed = settings.store.sign_upload(&object, validity, upload.size.get(), &upload.sha256);
+        let signed = if self.to.method == Method::Forward {
+            let (original, _) = AttachmentId::ref_from_prefix(&upload.sha256).expect("a digest is longer");
+            let signed = settings.store.sign_copy(&object, validity, &original.object(self.user.tenant));
+            signed.ok_or(Refusal::because(ErrorCode::Unsupported, "the store cannot copy files"))?
+        } else {
+            settings.store.sign_upload(&object, validity, upload.size.get(), &upload.sha256)
+        };
         let (upload, at) =
             (Some((id, &signed.headers[..], outcome.index)), ShardOp(self.upstream.id, outcome.op));
         self.reply(&Reply::Attachment(&AttachmentReply { url: &signed.url, validity, upload, at }))
@@ -114,23 +137,28 @@ impl Call<'_> {
     }
 
     #[cold]
-    pub(crate) fn download(&mut self, new: Box<NewDownload>, mut read: Consistency) -> Served {
+    pub(crate) fn download(&mut self, new: Box<NewDownload>, read: Consistency) -> Served {
+        self.find_file(new.file, Step::Download(new), read)
+    }
+
+    /// Asks whether the room serves a file to the user.
+    pub(crate) fn find_file(
+        &mut self,
+        MessageFile { id, seq }: MessageFile,
+        step: Step,
+        mut read: Consistency,
+    ) -> Served {
         self.store()?;
-        let NewDownload { id, seq, .. } = *new;
         // The edge judges an entry itself, and a replica that is behind would make it deny too much.
         read.linearizable |= id.is_global() && seq > 0;
         let question = AttachmentQuery::Find { tenant: self.user.tenant, room: self.room, id: &id, seq };
-        let read = self.read_before(Step::Download(new), Question::Attachments(question), &read);
+        let read = self.read_before(step, Question::Attachments(question), &read);
         self.ask(read)
     }
 
-    #[cold]
-    pub(super) fn finish_download(
-        &mut self,
-        NewDownload { id, name, .. }: &NewDownload,
-        answer: Answer<'_>,
-    ) -> Served {
-        self.check_answer(&answer).map_err(|refusal| match refusal.error {
+    /// Checks the answer to [`Self::find_file`].
+    fn require_served(&self, id: &AttachmentId, answer: &Answer<'_>) -> Served {
+        self.check_answer(answer).map_err(|refusal| match refusal.error {
             ErrorCode::PositionGone | ErrorCode::PositionAhead => ErrorCode::AttachmentUnknown.into(),
             _ => refusal,
         })?;
@@ -142,10 +170,35 @@ impl Call<'_> {
         if !answer.head.older && !answer.entries().next().is_some_and(names_it) {
             return Err(ErrorCode::AttachmentUnknown.into());
         }
+        Ok(())
+    }
+
+    /// The bytes that a copy counts as. The size of another region's file is only its sender's claim, so the limit is used.
+    #[cold]
+    pub(crate) fn size_of_original(&self, id: &AttachmentId, answer: &Answer<'_>) -> Result<u64, Refusal> {
+        if answer.head.error == Some(ErrorCode::Malformed) {
+            return Err(ErrorCode::UpgradePending.into());
+        }
+
+        self.require_served(id, answer)?;
+        match answer.head.thread {
+            _ if !answer.head.older => Ok(self.store()?.1.size),
+            [size, 1] => Ok(size),
+            _ => Err(ErrorCode::UpgradePending.into()),
+        }
+    }
+
+    #[cold]
+    pub(super) fn finish_download(&mut self, download: &NewDownload, answer: Answer<'_>) -> Served {
+        let NewDownload { file: MessageFile { id, .. }, name, lifetime_s } = download;
+        self.require_served(id, &answer)?;
+
         let (settings, _) = self.store()?;
         let content_type = PASSIVE_TYPES.get(usize::from(id.format & !GLOBAL)).unwrap_or(&PASSIVE_TYPES[0]);
-        let (validity, at) =
-            (validity(settings, self.env.now.wall.0), ShardOp(self.upstream.id, answer.commit));
+        let mut validity = validity(settings, self.env.now.wall.0);
+        validity.seconds = validity.seconds.max(settings.stream_lifetime.as_secs().min(*lifetime_s));
+
+        let at = ShardOp(self.upstream.id, answer.commit);
         let url = settings.store.sign_download(&id.object(self.user.tenant), validity, content_type, name);
         self.reply(&Reply::Attachment(&AttachmentReply { url: &url, validity, upload: None, at }))
     }

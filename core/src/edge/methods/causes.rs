@@ -1,6 +1,6 @@
 //! The causes of a shard's refusals. An outcome has only a code, so the cause follows from the refused action.
 
-use super::messages;
+use super::{file_removal, messages};
 use crate::chat::global_excess;
 use crate::edge::api::Refusal;
 use crate::errors::ErrorCode;
@@ -35,6 +35,12 @@ pub(crate) fn refusal_of_write(error: ErrorCode, outcome: &Outcome, action: &Act
         }
         (ErrorCode::RoomChanged, Action::Plain(_)) => {
             Some("the parent was written while this reply was on its way; nothing was done")
+        }
+        (ErrorCode::RoomChanged, Action::Entry(_, Change::RemoveFile(_))) => {
+            Some("an edit or an erasure came first; nothing was done")
+        }
+        (ErrorCode::AttachmentUnknown, Action::Entry(_, Change::RemoveFile(_))) => {
+            Some("the message has no such file or, in a global room, was sent in another region")
         }
         (ErrorCode::Forbidden, _) => missing_role(action),
         (ErrorCode::EpochMismatch, _) => Some(OTHER_EPOCH),
@@ -99,6 +105,7 @@ fn exceeded_quota(action: &Action<'_>) -> &'static str {
 
 fn missing_role(action: &Action<'_>) -> Option<&'static str> {
     Some(match action {
+        Action::Entry(_, Change::RemoveFile(_)) => file_removal::AUTHOR_OR_MODERATOR,
         Action::Moderate(_) => messages::MODERATORS_ONLY,
         Action::Entry(_, Change::Edit { epoch: 0, .. }) => messages::AUTHOR_ONLY,
         Action::Plain(ChatCommand::Publish(_))

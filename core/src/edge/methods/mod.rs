@@ -8,6 +8,7 @@ mod attachments;
 mod block_copies;
 mod causes;
 mod encryption;
+mod file_removal;
 mod global;
 mod history;
 mod inbox;
@@ -71,6 +72,7 @@ impl<'a> Call<'a> {
             (Step::React(reaction, key), _) => self.submit_reaction(reaction, key, answer),
             (Step::Delete(key), _) => self.submit_deletion(key, answer),
             (Step::Open(then), _) => self.open_existing(then, answer),
+            (Step::RemoveFile(file, key), _) => self.submit_file_removal(file, key, &answer),
             (Step::Download(download), _) => self.finish_download(&download, answer),
             (Step::Read, _) => self.submit_marker(answer),
             (Step::Receipt(_), Some(error @ ErrorCode::Unsupported)) => Err(Refusal::because(
@@ -84,6 +86,7 @@ impl<'a> Call<'a> {
             (_, Some(_)) => self.check_answer(&answer),
             (Step::Receipt(signatures), None) => self.add_signature(signatures, answer),
             (Step::Members { limit }, None) => self.list_members(limit, answer),
+            (Step::Reactions, None) => self.list_reactions(answer),
             (Step::Info, None) => self.describe_room(answer),
             (Step::Batch, None) => self.send_batch(answer),
             (Step::Inbox, None) => self.list_rooms(answer),
@@ -93,7 +96,11 @@ impl<'a> Call<'a> {
             (Step::Blocks, None) => self.list_blocks(answer),
             (Step::Deletion, None) => self.describe_deletion(answer),
             (
-                Step::Signal(_) | Step::Report { .. } | Step::Export { .. } | Step::ExportCheck { .. },
+                Step::Signal(_)
+                | Step::Forward { .. }
+                | Step::Report { .. }
+                | Step::Export { .. }
+                | Step::ExportCheck { .. },
                 None,
             ) => {
                 unreachable!("the router continues these")

@@ -1,9 +1,13 @@
-//! The method `react`.
+//! The methods `react` and `reactions`.
+
+use alloc::vec::Vec;
 
 use super::Call;
-use crate::edge::api::{Reaction, Served};
-use crate::edge::upstream::{Answer, Step};
+use crate::edge::api::{Consistency, Reaction, ReactionRange, Reply, Served, to_text};
+use crate::edge::upstream::{Answer, Question, Step};
+use crate::errors::ErrorCode;
 use crate::wire::chat::{AnswerHead, Key};
+use crate::wire::reactions::ReactionsQuery;
 use crate::wire::rooms::{Change, Finding};
 
 impl Call<'_> {
@@ -21,5 +25,26 @@ impl Call<'_> {
         let guard = self.guard_after_read(self.intact_message(&answer).map(|_| Finding::Nothing), key)?;
         let (Reaction { seq, ref emoji, is_on }, AnswerHead { epoch, head, .. }) = (reaction, answer.head);
         self.submit_change(key, seq, Change::React { epoch, head, emoji, is_on }, guard)
+    }
+
+    #[cold]
+    pub(crate) fn reaction_page(&mut self, range: &ReactionRange, read: &Consistency) -> Served {
+        let ReactionRange { seq, emoji, ref after, limit } = *range;
+        let query = ReactionsQuery { tenant: self.user.tenant, room: self.room, seq, emoji, after, limit };
+        self.ask(self.read_before(Step::Reactions, Question::Reactions(query), read))
+    }
+
+    #[cold]
+    pub(super) fn list_reactions(&mut self, Answer { head, mut items, .. }: Answer<'_>) -> Served {
+        let after = items.short().map_err(|_| ErrorCode::Internal)?;
+        let after = head.more.then(|| to_text(self.room, after));
+
+        let mut reactions = Vec::new();
+        while let Ok(user) = items.short_str() {
+            for _ in 0..items.u8().map_err(|_| ErrorCode::Internal)? {
+                reactions.push((user, items.short_str().map_err(|_| ErrorCode::Internal)?));
+            }
+        }
+        self.reply(&Reply::Reactions { reactions: &reactions, after: after.as_deref(), at: self.floor() })
     }
 }

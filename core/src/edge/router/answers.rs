@@ -111,6 +111,10 @@ impl Edge {
                 Held {
                     step: Step::Report { .. } | Step::Export { .. } | Step::ExportCheck { .. }, ..
                 } => self.resume_elsewhere(shard, to, &held, answer),
+                Held { user, room, step: Step::Forward { original, to_room }, .. } => {
+                    let size = self.call(shard, to, &user, &room).size_of_original(&original, &answer)?;
+                    self.forward(to, &user, &to_room, &original, size)
+                }
                 Held { user, room, conditions, step } => {
                     Call { conditions, ..self.call(shard, to, &user, &room) }.resume(step, answer)
                 }

@@ -1,13 +1,17 @@
-//! Uploads, which depend on all of a tenant's shards, and the IO layer's part in sweeps.
+//! Uploads and forwards, which depend on all of a tenant's shards, and the IO layer's part in sweeps.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Edge;
-use crate::edge::api::{ReplyTo, Served};
+use crate::edge::api::{Conditions, Consistency, NewUpload, Original, ReplyTo, Served};
+use crate::edge::auth::User;
 use crate::edge::config::{AttachmentLimits, Attachments};
+use crate::edge::methods::Call;
 use crate::edge::sweeps::{LookedUp, Lookup, Removal, StoreReport, StoreResult, Sweeper};
+use crate::edge::upstream::Step;
 use crate::types::{ShardId, TenantId};
+use crate::wire::attachments::AttachmentId;
 use crate::wire::chat::Outcome;
 use crate::wire::rooms::Action;
 
@@ -63,6 +67,54 @@ impl Edge {
 
     pub(super) fn sweeper(&mut self) -> Sweeper<'_> {
         Sweeper { env: &mut self.env, rooms: &self.rooms, shards: &mut self.shards, all: &mut self.sweeps }
+    }
+
+    #[cold]
+    pub(super) fn upload(
+        &mut self,
+        shard: ShardId,
+        to: ReplyTo,
+        user: &User,
+        room: &str,
+        conditions: Conditions,
+        new: &NewUpload,
+    ) -> Served {
+        let elsewhere = self.sweeps.stored(&self.env, user.tenant, Some(shard));
+        Call { conditions, ..self.call(shard, to, user, room) }.upload(new, elsewhere)
+    }
+
+    /// Begins a forward at the shard of the file's room.
+    #[cold]
+    pub(super) fn find_original(
+        &mut self,
+        to: ReplyTo,
+        user: &User,
+        original: &Original,
+        to_room: &str,
+    ) -> Served {
+        let shard = self.env.routing.route(user.tenant, &original.room)?;
+        self.open(shard);
+
+        let step = Step::Forward { original: original.file.id, to_room: to_room.into() };
+        let read = Consistency { linearizable: true, ..Consistency::default() };
+        self.call(shard, to, user, &original.room).find_file(original.file, step, read)
+    }
+
+    /// Continues a forward at the shard of the copy's room.
+    #[cold]
+    pub(super) fn forward(
+        &mut self,
+        to: ReplyTo,
+        user: &User,
+        room: &str,
+        original: &AttachmentId,
+        size: u64,
+    ) -> Served {
+        let shard = self.env.routing.route(user.tenant, room)?;
+        self.open(shard);
+
+        let elsewhere = self.sweeps.stored(&self.env, user.tenant, Some(shard));
+        self.call(shard, to, user, room).forward(original, size, elsewhere)
     }
 
     #[cold]

@@ -3,6 +3,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use tigerchat_protocol::methods::Feature;
+
 use super::Edge;
 use crate::chat::is_long_name;
 use crate::edge::api::{FEATURES, Floors, Login, Push, Refusal, Reply, ReplyTo, Right, Rights, Served};
@@ -150,7 +152,9 @@ impl Edge {
             return &[];
         }
         let has_store = self.env.attachments.as_ref().is_some_and(|it| it.limits(user.tenant).is_some());
-        &FEATURES[..FEATURES.len() - usize::from(!has_store)]
+        let is_upgraded = !self.shards.has_shard_before_release_4(&self.env, user.tenant);
+        let first = if is_upgraded { 0 } else { Feature::Conditions as usize };
+        &FEATURES[first..FEATURES.len() - usize::from(!has_store)]
     }
 
     /// Replaces a connection's token. After a refusal the previous token stays in force.

@@ -80,12 +80,11 @@ impl Edge {
             Request::Publish(message, mentions, attachments) => {
                 call.publish(message, [mentions.as_deref(), attachments.as_deref()])
             }
-            Request::Upload(upload) => {
-                let elsewhere = self.sweeps.stored(&self.env, user.tenant, Some(shard));
-                Call { conditions: command.conditions, ..self.call(shard, to, user, room) }
-                    .upload(&upload, elsewhere)
-            }
+            Request::Upload(upload) => self.upload(shard, to, user, room, command.conditions, &upload),
             Request::Download(download, read) => call.download(download, read),
+            Request::Forward(original) => self.find_original(to, user, &original, room),
+            Request::RemoveFile(file, key) => call.remove_file(file, key),
+            Request::Reactions(range, read) => call.reaction_page(&range, &read),
             Request::Edit { key, seq, body, mentions } => call.edit(key, seq, body, mentions),
             Request::People(request) => call.people(&request),
             Request::Global(request) => call.global(&request),

@@ -163,9 +163,10 @@ impl Edge {
             (Waiting::Reply(method @ Method::KeyPackageClaim), None) => {
                 self.read_package(shard, ReplyTo { connection, id, method }, &action(), outcome.seq)
             }
-            (Waiting::Reply(method @ Method::Upload), None | Some(ErrorCode::QuotaExceeded)) => {
-                self.answer_upload(shard, ReplyTo { connection, id, method }, &action(), outcome)
-            }
+            (
+                Waiting::Reply(method @ (Method::Upload | Method::Forward)),
+                None | Some(ErrorCode::QuotaExceeded),
+            ) => self.answer_upload(shard, ReplyTo { connection, id, method }, &action(), outcome),
             (Waiting::Reply(method), None) => {
                 let reply = reply_to_write(method, shard, outcome, || action().subject().room);
                 self.reply(ReplyTo { connection, id, method }, &reply)

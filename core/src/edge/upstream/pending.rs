@@ -4,9 +4,10 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::edge::api::{Conditions, Mentions, Method, NewDownload, Reaction, ReplyTo};
+use crate::edge::api::{Conditions, Mentions, MessageFile, Method, NewDownload, Reaction, ReplyTo};
 use crate::edge::auth::User;
 use crate::types::{ConnectionId, Instant, TenantId};
+use crate::wire::attachments::AttachmentId;
 use crate::wire::chat::Key;
 use crate::wire::people::Place;
 use crate::wire::receipt::Attestation;
@@ -157,6 +158,9 @@ pub(crate) enum Step {
     Devices(Box<[u8]>),
     Package,
     Download(Box<NewDownload>),
+    Forward { original: AttachmentId, to_room: Box<str> },
+    RemoveFile(MessageFile, Option<Key>),
+    Reactions,
     Blocks,
     Export { user: Box<str>, reads: u32 },
     ExportCheck { user: Box<str>, from: Place, index: u16 },

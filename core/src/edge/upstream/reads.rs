@@ -33,6 +33,7 @@ use crate::wire::frame::{Command, Frame, FrameHeader};
 use crate::wire::global::{Entry, GlobalQuery};
 use crate::wire::people::PeopleQuery;
 use crate::wire::presence::PresenceQuery;
+use crate::wire::reactions::ReactionsQuery;
 use crate::wire::rooms::{Asker, RoomQuery};
 use crate::wire::splits::listed_tenant;
 
@@ -60,6 +61,7 @@ pub(crate) enum Question<'a> {
     People(PeopleQuery<'a>),
     Global(GlobalQuery<'a>),
     Attachments(AttachmentQuery<'a>),
+    Reactions(ReactionsQuery<'a>),
 }
 
 #[derive(Debug)]
@@ -350,6 +352,7 @@ impl Upstream {
                 Question::Rooms(RoomQuery::InboxOf { patterns, .. }) => patterns.len(),
                 Question::Rooms(RoomQuery::Members { after, .. })
                 | Question::Presence(PresenceQuery { after, .. }) => after.len(),
+                Question::Reactions(query) => query.after.len(),
                 Question::People(query) => query.text_size(),
                 Question::Global(query) => size_of_val(&query),
                 _ => 0,
@@ -364,6 +367,7 @@ impl Upstream {
             Question::Changes(query) => query.encode(&mut draft),
             Question::People(query) => query.encode(&mut draft),
             Question::Global(query) => query.encode(&mut draft),
+            Question::Reactions(query) => query.encode(&mut draft),
             Question::Attachments(query) => query.encode(&mut draft),
         });
         // Only the room name can make a query too long.

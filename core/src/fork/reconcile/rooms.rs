@@ -15,7 +15,7 @@ use crate::wire::codec::Malformed;
 use crate::wire::global::Entry;
 use crate::wire::people::repair::{FITS, Repair, RepairQuery, Standing, admin_command, take};
 use crate::wire::rooms::{
-    Action, Asker, Change, Guard, KIND_MEMBER, KIND_ROOM, Settings, Subject, encode_erasure,
+    Action, Asker, Change, Guard, KIND_MEMBER, KIND_ROOM, Settings, Subject, encode_strict_erasure,
 };
 
 pub(super) const GONE: Verdict = Verdict::LeftOut("the room has been deleted since");
@@ -233,7 +233,7 @@ impl Planner<'_> {
             Erase { tenant, room, user, key, epoch, seq, author, of, salt: self.shards.random(), now: false };
 
         let mut command = Vec::new();
-        encode_erasure(erase, entry, &mut command).expect(FITS);
+        encode_strict_erasure(erase, entry, &mut command).expect(FITS);
         command
     }
 

@@ -7,7 +7,7 @@ pub struct Command {
     pub acting_as: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(
         oneof = "command::Method",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52"
+        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 80, 81, 82"
     )]
     pub method: ::core::option::Option<command::Method>,
 }
@@ -111,6 +111,12 @@ pub mod command {
         Upload(super::UploadRequest),
         #[prost(message, tag = "52")]
         Download(super::DownloadRequest),
+        #[prost(message, tag = "80")]
+        Forward(super::ForwardRequest),
+        #[prost(message, tag = "81")]
+        AttachmentRemove(super::AttachmentRemoveRequest),
+        #[prost(message, tag = "82")]
+        Reactions(super::ReactionsRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -119,7 +125,7 @@ pub struct Frame {
     pub id: u64,
     #[prost(
         oneof = "frame::Content",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 80, 81, 82"
     )]
     pub content: ::core::option::Option<frame::Content>,
 }
@@ -227,6 +233,12 @@ pub mod frame {
         Upload(super::UploadUrl),
         #[prost(message, tag = "52")]
         Download(super::DownloadUrl),
+        #[prost(message, tag = "80")]
+        Forward(super::UploadUrl),
+        #[prost(message, tag = "81")]
+        AttachmentRemove(super::Commit),
+        #[prost(message, tag = "82")]
+        Reactions(super::ReactionPage),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1681,6 +1693,73 @@ pub struct DownloadRequest {
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "14")]
     pub epoch: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "80")]
+    pub lifetime: ::core::option::Option<u32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForwardRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub from_room: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub attachment: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "4")]
+    pub from_seq: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AttachmentRemoveRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "3")]
+    pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "4")]
+    pub seq: u64,
+    #[prost(string, tag = "5")]
+    pub attachment: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReactionsRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub seq: u64,
+    #[prost(string, optional, tag = "3")]
+    pub emoji: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "4")]
+    pub after: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, optional, tag = "5")]
+    pub limit: ::core::option::Option<u32>,
+    #[prost(btree_map = "uint32, uint64", tag = "6")]
+    pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
+    #[prost(string, optional, tag = "7")]
+    pub consistency: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "14")]
+    pub epoch: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReactionPage {
+    #[prost(message, repeated, tag = "1")]
+    pub reactions: ::prost::alloc::vec::Vec<UserReaction>,
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+    #[prost(string, optional, tag = "3")]
+    pub after: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "4")]
+    pub op: u64,
+    #[prost(uint32, tag = "5")]
+    pub shard: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserReaction {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub emoji: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DownloadUrl {
@@ -1741,7 +1820,10 @@ source!(Command: id acting_as; method command::Method,
     devices Devices
     key_package_claim KeyPackageClaim
     upload Upload
-    download Download);
+    download Download
+    forward Forward
+    attachment_remove AttachmentRemove
+    reactions Reactions);
 target!(Frame: id; content frame::Content,
     error Error
     push Push
@@ -1792,7 +1874,10 @@ target!(Frame: id; content frame::Content,
     devices Devices
     key_package_claim KeyPackageClaim
     upload Upload
-    download Download);
+    download Download
+    forward Forward
+    attachment_remove AttachmentRemove
+    reactions Reactions);
 source!(ConnectRequest: token floors cluster);
 source!(RefreshRequest: token);
 source!(PingRequest:);
@@ -1910,5 +1995,10 @@ target!(ClaimedPackage: key_package last_resort op shard);
 source!(UploadRequest: room size sha256 content_type epoch);
 target!(UploadUrl: url headers expires_at attachment op shard index);
 target!(Header: name value);
-source!(DownloadRequest: room attachment seq name floors consistency epoch);
+source!(DownloadRequest: room attachment seq name floors consistency epoch lifetime);
+source!(ForwardRequest: room from_room attachment from_seq);
+source!(AttachmentRemoveRequest: room key idempotency_key seq attachment epoch);
+source!(ReactionsRequest: room seq emoji after limit floors consistency epoch);
+target!(ReactionPage: reactions more after op shard);
+target!(UserReaction: user emoji);
 target!(DownloadUrl: url expires_at op shard);

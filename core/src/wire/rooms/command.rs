@@ -10,7 +10,7 @@ use super::{
 };
 use crate::pool::Full;
 use crate::types::TenantId;
-use crate::wire::attachments::AttachmentChange;
+use crate::wire::attachments::{AttachmentChange, FileRemoval};
 use crate::wire::chat::{Command, Erase, KIND_MESSAGE, Publish};
 use crate::wire::codec::{Malformed, Put, Reader};
 use crate::wire::global::GlobalChange;
@@ -110,6 +110,8 @@ pub enum Change<'a> {
         emoji: &'a str,
         is_on: bool,
     },
+    #[doc(hidden)]
+    RemoveFile(FileRemoval<'a>),
     /// Adds a message to the room of reports, which it creates if necessary.
     Report,
     /// Ends the membership of the entry's user, who is being deleted.
@@ -341,7 +343,7 @@ impl<'a> Change<'a> {
             Self::Member { .. } | Self::Depart => KIND_MEMBER,
             Self::Report => KIND_MESSAGE,
             Self::Handshake { .. } => KIND_HANDSHAKE,
-            Self::Edit { .. } => KIND_EDIT,
+            Self::Edit { .. } | Self::RemoveFile(_) => KIND_EDIT,
             Self::React { .. } => KIND_REACTION,
         }
     }
@@ -365,6 +367,7 @@ impl<'a> Change<'a> {
                 out.put_u64(epoch)?;
                 out.put_u64(head)
             }
+            Self::RemoveFile(removal) => out.put_u8(20).and_then(|()| removal.encode(out)),
             Self::React { epoch, head, emoji, is_on } => {
                 out.put_u8(5)?;
                 out.put_u64(epoch)?;
@@ -401,6 +404,7 @@ impl<'a> Change<'a> {
             6 => Self::Report,
             7 => Self::Depart,
             8 => Self::Handshake { is_fence: flag(fields)? },
+            20 => Self::RemoveFile(FileRemoval::decode(fields)?),
             _ => return Err(Malformed),
         })
     }

@@ -62,6 +62,7 @@ pub(crate) enum Finding {
     /// The entry to erase is no message. `texts` has the [`fingerprint`]s of its emoji, or of its title and `meta`.
     Entry { kind: u8, parent: u64, texts: [u64; 2] },
     /// The parent of a reply, in the room of this epoch. The epoch is zero if the entry was not found.
+    /// The erasure of a reply has the parent's sequence in `epoch`, because release 3 decodes that and ignores it.
     Parent { epoch: u64, is_message: bool },
 }
 
@@ -93,8 +94,21 @@ pub(crate) fn plain_emoji(emoji: &str) -> Cow<'_, str> {
 
 /// Encodes an operator's erasure of `entry`. Unless that is a message, it needs [`STRICT_RELEASE`].
 pub fn encode_erasure(erase: Erase<'_>, entry: &MessageEvent<'_>, out: &mut Vec<u8>) -> Result<(), Full> {
-    let guard =
-        (entry.kind != KIND_MESSAGE).then(|| Guard { finding: Finding::of(entry), ..Guard::default() });
+    if entry.kind == KIND_MESSAGE {
+        return Command::Erase(erase).encode(out);
+    }
+    encode_strict_erasure(erase, entry, out)
+}
+
+/// Like [`encode_erasure`], but a reply also leaves its parent's count, and so needs [`STRICT_RELEASE`] too.
+#[doc(hidden)]
+pub fn encode_strict_erasure(
+    erase: Erase<'_>,
+    entry: &MessageEvent<'_>,
+    out: &mut Vec<u8>,
+) -> Result<(), Full> {
+    let needs_finding = entry.kind != KIND_MESSAGE || entry.parent > 0;
+    let guard = needs_finding.then(|| Guard { finding: Finding::of(entry), ..Guard::default() });
     Guarded { terms: None, guard, command: Command::Erase(erase).into() }.encode(out)
 }
 
@@ -121,11 +135,19 @@ impl Finding {
     /// execute the command.
     pub(crate) const ADDS_REGIONS: Self = Self::Refusal(ErrorCode::UpgradePending, 0);
 
+    /// For an erasure, the sequence of the message to which its target replies.
+    pub(crate) fn parent_of_erased(self) -> Option<u64> {
+        if let Self::Parent { epoch: parent, .. } = self { Some(parent) } else { None }
+    }
+
     /// What the shard must know to erase an entry.
     pub(crate) fn of(entry: &MessageEvent<'_>) -> Self {
         let body = || Texts::of(entry.body);
         let texts = match entry.kind {
             _ if entry.erased.is_some() => return Self::Erased,
+            KIND_MESSAGE if entry.parent > 0 => {
+                return Self::Parent { epoch: entry.parent, is_message: true };
+            }
             KIND_MESSAGE => return Self::Nothing,
             KIND_REACTION => {
                 let Texts { emoji, remove, .. } = body();

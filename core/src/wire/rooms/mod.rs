@@ -15,7 +15,7 @@ pub use self::command::{
 };
 pub use self::event::{Membership, ShardEvent};
 pub(crate) use self::guard::{Finding, Guard, Guarded, Texts, UnfitParent, fingerprint, plain_emoji};
-pub use self::guard::{STRICT_RELEASE, encode_erasure};
+pub use self::guard::{STRICT_RELEASE, encode_erasure, encode_strict_erasure};
 pub(crate) use self::page_counts::MemberCounts;
 pub(crate) use self::query::Encryption;
 pub use self::query::{Annotation, Asker, InboxItem, MemberItem, RoomInfo, RoomQuery};

@@ -1,13 +1,14 @@
-//! Uploads, the messages that name them, and downloads.
+//! Uploads and forwards, the messages that name them, removals and downloads.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::call::{Call, When};
-use crate::json::Members as _;
+use crate::json::{self, Members as _};
 use crate::refusals::Refusals;
-use crate::state::{Room, SECOND, State};
+use crate::state::{EDIT, MESSAGE, Role, Room, SECOND, State};
+use crate::writes::{Write, target};
 use crate::{Setup, Verdict, require};
 
 const UNKNOWN: &str = "attachment_unknown";
@@ -39,10 +40,15 @@ pub(crate) struct Upload {
     due: When,
     /// Its message, or zero.
     pub(crate) seq: u64,
+    /// It was removed from that message.
+    pub(crate) is_removed: bool,
 }
 
 pub(crate) fn check_request(call: &Call, setup: &Setup, refusals: &mut Refusals) {
-    refusals.when(matches!(call.method, "upload" | "download") && setup.attachments.is_none(), "unsupported");
+    refusals.when(
+        matches!(call.method, "upload" | "download" | "forward") && setup.attachments.is_none(),
+        "unsupported",
+    );
     let Some(rules) = setup.attachments.filter(|_| call.method == "upload") else { return };
     refusals.when(call.members.number("size") > rules.size, "attachment_too_large");
     let content_type = call.members["content_type"].as_str().unwrap_or("application/octet-stream");
@@ -51,12 +57,14 @@ pub(crate) fn check_request(call: &Call, setup: &Setup, refusals: &mut Refusals)
 
 /// Whether a message that history surely serves names the upload.
 fn is_served(room: &Room, upload: &Upload) -> bool {
-    upload.seq > room.removed.1 && !room.erased.contains(&upload.seq)
+    upload.seq > room.removed.1 && !room.erased.contains(&upload.seq) && !upload.is_removed
 }
 
 /// Garbage counts until it is swept, and earlier scenes have left some. So only the served bytes are known.
 pub(crate) fn check_bytes(state: &State, call: &Call, setup: &Setup, refusals: &mut Refusals) {
-    let Some(rules) = setup.attachments.filter(|_| call.method == "upload") else { return };
+    let Some(rules) = setup.attachments.filter(|_| matches!(call.method, "upload" | "forward")) else {
+        return;
+    };
     let bytes = |is_counted: &dyn Fn(&Upload) -> bool| {
         let of_room = |room: &Room| {
             room.uploads
@@ -65,17 +73,23 @@ pub(crate) fn check_bytes(state: &State, call: &Call, setup: &Setup, refusals: &
                 .map(|it| it.size)
                 .sum::<u64>()
         };
-        call.members.number("size") + state.rooms.values().map(|room| of_room(room)).sum::<u64>()
+        size_of(state, call) + state.rooms.values().map(|room| of_room(room)).sum::<u64>()
     };
     refusals.when(bytes(&|_| true) > rules.tenant_bytes, EXCEEDED);
     refusals.when(!call.is_admin() && bytes(&|it| it.owner == call.user()) > rules.user_bytes, EXCEEDED);
     refusals.perhaps(true, EXCEEDED);
 }
 
-pub(crate) fn begin(room: &mut Room, call: &Call, (setup, when): (&Setup, When), result: &Value) -> Verdict {
+pub(crate) fn begin(room: &mut Room, write: Write<'_>, result: &Value) -> Verdict {
+    let Write { call, setup, when, tenant, .. } = write;
+    // The store of `tigerchat dev` names the original in the URL's grant.
+    let copies_original = |header: &Value| header.text("value").ends_with(call.text("attachment"));
+    require!(json::items(&result["headers"]).iter().all(copies_original), "it copies another object");
+
     let unused = setup.attachments.map_or(0, |it| it.unused.as_nanos() as u64);
     let due = When { earliest: when.earliest + unused, latest: when.latest.saturating_add(unused + SECOND) };
-    let upload = Upload { owner: call.user().into(), size: call.members.number("size"), due, seq: 0 };
+    let upload =
+        Upload { owner: call.user().into(), size: size_of(tenant, call), due, seq: 0, is_removed: false };
     require!(!result.text("url").is_empty(), "it has no URL");
     require!(room.uploads.insert(result.text("attachment").into(), upload).is_none(), "its id is not new");
     result.has_between("expires_at", 0, due.latest / 1_000_000).map(drop)
@@ -94,11 +108,62 @@ pub(crate) fn attach(room: &mut Room, call: &Call, seq: u64) {
     call.names("attachments").for_each(|id| room.uploads.get_mut(id).expect("it was checked").seq = seq);
 }
 
-pub(crate) fn judge_download(room: &Room, call: &Call, outcome: &Result<Value, Value>) -> Verdict {
-    let (id, mut refusals) = (call.text("attachment"), Refusals::default());
-    let seq = room.uploads.get(id).map_or(0, |it| it.seq);
+fn check_served(room: &Room, id: &str, refusals: &mut Refusals) {
+    let seq = room.uploads.get(id).filter(|it| !it.is_removed).map_or(0, |it| it.seq);
     refusals.when(room.erased.contains(&seq), UNKNOWN);
-    room.check_retained(seq, UNKNOWN, &mut refusals);
+    room.check_retained(seq, UNKNOWN, refusals);
+}
+
+/// The size of an upload, or of the original of a forward if this state has it.
+fn size_of(state: &State, call: &Call) -> u64 {
+    let original =
+        state.rooms.get(call.text("from_room")).and_then(|it| it.uploads.get(call.text("attachment")));
+    original.map_or(call.members.number("size"), |it| it.size)
+}
+
+pub(crate) fn check_original(tenant: &State, call: &Call, refusals: &mut Refusals) {
+    if call.method != "forward" {
+        return;
+    }
+    match tenant.enter(call.text("from_room"), call.user(), call.is_admin()) {
+        Ok(room) => check_served(room, call.text("attachment"), refusals),
+        Err(error) => refusals.when(true, error),
+    }
+}
+
+pub(crate) fn check_removal(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
+    refusals.when(room.settings.is_immutable, "room_immutable");
+    refusals.when(room.is_encrypted, "room_encrypted");
+    let Some(entry) = target(room, call, refusals) else { return };
+    refusals.when(entry.kind != MESSAGE, "not_erasable");
+    refusals.when(room.erased.contains(&entry.seq), "message_erased");
+    if entry.author != call.user() {
+        refusals.when(!call.login.may("manage", call.room()), "forbidden");
+        room.check_rank(call, Role::Moderator, when, refusals);
+    }
+
+    let upload = room.uploads.get(call.text("attachment"));
+    refusals.when(upload.is_none_or(|it| it.seq != entry.seq || it.is_removed), UNKNOWN);
+}
+
+/// Returns the body of the removal's edit.
+pub(crate) fn remove(room: &mut Room, call: &Call) -> Value {
+    let id = call.text("attachment");
+    let seq = call.members.number("seq");
+    room.uploads.get_mut(id).expect("it was checked").is_removed = true;
+
+    let edit = room.children(seq, EDIT).filter(|edit| !room.erased.contains(&edit.seq)).last();
+    let mut body = edit.or(room.entry(seq)).expect("it was checked").body.clone();
+    if let Some(Value::Array(files)) = body.get_mut("attachments") {
+        files.retain(|file| file["id"] != id);
+    }
+    body
+}
+
+pub(crate) fn judge_download(room: &Room, call: &Call, outcome: &Result<Value, Value>) -> Verdict {
+    let id = call.text("attachment");
+    let mut refusals = Refusals::default();
+    check_served(room, id, &mut refusals);
     let url = refusals.judge(outcome)?.map(|result| result.text("url"));
     require!(url.is_none_or(|url| url.contains(id)), "the URL is that of another object");
     Ok(())

@@ -301,6 +301,10 @@ impl Auditor {
                 positions::judge(setup, &self.losses, state, call, outcome)
             }
             "subscribe" => streams::judge_subscription(state, call, outcome),
+            "reactions" => {
+                let people = self.shards.latest().people.clone();
+                reads::judge(&State { people, ..state.clone() }, call, outcome, when)
+            }
             "signal" => judge_signal(state, &self.shards.latest().people, call, outcome, when),
             _ => reads::judge(state, call, outcome, when),
         })?;

@@ -84,7 +84,7 @@ pub(crate) struct Call {
     pub(crate) is_early: bool,
 }
 
-pub(crate) const WRITES: [&str; 24] = [
+pub(crate) const WRITES: [&str; 26] = [
     "publish",
     "edit",
     "erase",
@@ -109,6 +109,8 @@ pub(crate) const WRITES: [&str; 24] = [
     "device_remove",
     "key_package_claim",
     "upload",
+    "forward",
+    "attachment_remove",
 ];
 
 impl Call {
@@ -125,13 +127,14 @@ impl Call {
     pub(crate) fn takes_key(&self) -> bool {
         self.is_write()
             && !self.sets_state()
-            && !matches!(self.method, "read" | "upload" | "room_open" | "direct_open")
+            && !matches!(self.method, "read" | "upload" | "forward" | "room_open" | "direct_open")
     }
 
     /// Whether another call must not be in its round. A revocation would close its connection, and no reply tells the
-    /// op of a first execution, of a block's copy, or of a report's read.
+    /// op of a first execution, of a block's copy, or of the read of a report or a forward.
     pub(crate) fn excludes(&self, other: &Self) -> bool {
-        self.method == "revoke" || (other.is_write() && (self.sets_state() || self.method == "report"))
+        self.method == "revoke"
+            || (other.is_write() && (self.sets_state() || matches!(self.method, "report" | "forward")))
     }
 
     /// The user that it runs as.

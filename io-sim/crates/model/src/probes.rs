@@ -69,6 +69,7 @@ pub(crate) fn complete(auditor: &Auditor, mut call: Call) -> Option<Call> {
             "expect_seq" => room?.head().into(),
             "basis" => encryption::basis(room?).into(),
             "seq" | "parent" => room?.entries.iter().rfind(|it| it.kind == MESSAGE)?.seq.into(),
+            "attachment" => json!(room?.uploads.iter().find(|(_, it)| it.seq > 0 && !it.is_removed)?.0),
             "attachments" => {
                 let unused = room?.uploads.iter().filter(|(_, it)| it.seq == 0).take(2);
                 let ids = Vec::from_iter(unused.map(|(id, _)| id));

@@ -67,8 +67,10 @@ fn has_right(call: &Call) -> bool {
     let may = |right| call.login.may(right, call.room());
     match call.method {
         "subscribe" | "history" | "presence" | "receipt" | "room_info" | "members" | "read" => may("read"),
-        "inbox_set" | "report" | "handshake" | "download" => may("read"),
+        "inbox_set" | "report" | "handshake" | "download" | "reactions" => may("read"),
         "publish" | "edit" | "erase" | "react" | "signal" | "upload" => may("write"),
+        "attachment_remove" => may("write"),
+        "forward" => may("write") && call.login.may("read", call.text("from_room")),
         "room_open" => may("write") || may("manage"),
         // No pattern of the generator tells direct rooms apart.
         "direct_open" => call.login.may("write", "@"),

@@ -153,6 +153,8 @@ pub(crate) struct Room {
     pub(crate) reactions: BTreeSet<(u64, String, String)>,
     /// Message and user.
     pub(crate) mentions: BTreeSet<(u64, String)>,
+    /// A write to it may have been executed before release 4.
+    pub(crate) predates_release_4: bool,
     /// By their ids.
     pub(crate) uploads: BTreeMap<String, Upload>,
     /// The least and the most entries that retention has removed.

@@ -51,6 +51,10 @@ impl AttachmentStore for Signer {
         SignedUrl { url: object.into(), headers: vec![("size", size.to_string())] }
     }
 
+    fn sign_copy(&self, object: &str, _: UrlValidity, original: &str) -> Option<SignedUrl> {
+        Some(SignedUrl { url: object.into(), headers: vec![("original", original.into())] })
+    }
+
     fn sign_download(&self, object: &str, _: UrlValidity, _: &str, _: &str) -> String {
         object.into()
     }
@@ -413,6 +417,12 @@ impl World<'_> {
                     }
                 });
             }
+
+            // A removal's edit looks like any other. The model's downloads check which files the shard has removed.
+            served.retain(|id: &String, it: &mut ServedFile| {
+                it.shard != shard
+                    || chat.has_removed_file(it.tenant, &it.room, it.seq, id, &mut blocks) != Some(true)
+            });
         }
         Some(served)
     }

@@ -95,6 +95,7 @@ fn signature<'a>(action: &Action<'a>) -> Option<Signature<'a>> {
         Action::Entry(_, Change::Update(_)) => in_room("room_update"),
         Action::Entry(_, Change::Member { .. }) => in_room("member_set"),
         Action::Entry(_, Change::Edit { .. }) => in_room("edit"),
+        Action::Entry(_, Change::RemoveFile(_)) => in_room("attachment_remove"),
         Action::Entry(_, Change::React { .. }) => in_room("react"),
         Action::Entry(_, Change::Handshake { .. }) => in_room("handshake"),
         Action::Entry(_, Change::Report) => with_target("report", ""),

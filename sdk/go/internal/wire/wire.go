@@ -847,8 +847,9 @@ type Event struct {
 	Body        json.RawMessage `json:"body,omitzero"`
 	Parent      *uint64         `json:"parent,string,omitzero"`
 	ThreadSeq   *uint64         `json:"thread_seq,string,omitzero"`
-	Replies     *uint64         `json:"replies,string,omitzero"`
-	LastReply   *uint64         `json:"last_reply,string,omitzero"`
+	// The replies that are not erased.
+	Replies   *uint64 `json:"replies,string,omitzero"`
+	LastReply *uint64 `json:"last_reply,string,omitzero"`
 	// An erased message has `content`, the digest of its salt and body, in their place.
 	Erased    *bool      `json:"erased,omitzero"`
 	Content   *string    `json:"content,omitzero"`
@@ -1135,6 +1136,58 @@ type DownloadRequest struct {
 	Floors      map[uint32]uint64 `json:"floors,omitzero"`
 	Consistency *string           `json:"consistency,omitzero"`
 	Epoch       *uint64           `json:"epoch,string,omitzero"`
+	// The seconds for which the URL should work, as for a player. The server limits them.
+	Lifetime *uint32 `json:"lifetime,omitzero"`
+}
+
+type ForwardRequest struct {
+	// The room in which the copy can be named.
+	Room string `json:"room"`
+	// The room that has the file.
+	FromRoom   string `json:"from_room"`
+	Attachment string `json:"attachment"`
+	// Its message. A global room needs it for a file from another region.
+	FromSeq *uint64 `json:"from_seq,string,omitzero"`
+}
+
+type AttachmentRemoveRequest struct {
+	Room string `json:"room"`
+	// A UUIDv7 or ULID that makes a retry safe.
+	Key *string `json:"key,omitzero"`
+	// Any text in place of `key`, with a weaker guarantee.
+	IdempotencyKey *string `json:"idempotency_key,omitzero"`
+	Seq            uint64  `json:"seq,string"`
+	Attachment     string  `json:"attachment"`
+	// The epoch that the room must have.
+	Epoch *uint64 `json:"epoch,string,omitzero"`
+}
+
+type ReactionsRequest struct {
+	Room string `json:"room"`
+	Seq  uint64 `json:"seq,string"`
+	// Lists only this emoji.
+	Emoji *string `json:"emoji,omitzero"`
+	// The `after` of the previous page.
+	After *string `json:"after,omitzero"`
+	// 100 by default, at most 200. The reactions of a page's last user can exceed it.
+	Limit       *uint32           `json:"limit,omitzero"`
+	Floors      map[uint32]uint64 `json:"floors,omitzero"`
+	Consistency *string           `json:"consistency,omitzero"`
+	Epoch       *uint64           `json:"epoch,string,omitzero"`
+}
+
+type ReactionPage struct {
+	Reactions []UserReaction `json:"reactions,omitzero"`
+	More      bool           `json:"more"`
+	// Present with `more`.
+	After *string `json:"after,omitzero"`
+	Op    uint64  `json:"op,string"`
+	Shard uint32  `json:"shard"`
+}
+
+type UserReaction struct {
+	User  string `json:"user"`
+	Emoji string `json:"emoji"`
 }
 
 type DownloadUrl struct {

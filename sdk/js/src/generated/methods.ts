@@ -15,6 +15,7 @@ export const KEYED: ReadonlySet<string> = new Set([
   "report",
   "user_delete",
   "handshake",
+  "attachment_remove",
 ]);
 
 /** The methods whose key a server without the feature "conditions" ignores. */
@@ -37,6 +38,7 @@ export const CONDITIONAL: ReadonlySet<string> = new Set([
   "inbox_set",
   "report",
   "handshake",
+  "attachment_remove",
 ]);
 
 /** The methods that may be repeated only under a key that the server honors. */
@@ -54,6 +56,7 @@ export const UNREPEATABLE: ReadonlySet<string> = new Set([
   "report",
   "user_delete",
   "handshake",
+  "attachment_remove",
 ]);
 
 /** The methods whose reply is about another room than the command names. */
@@ -73,4 +76,5 @@ export const REPLICA_READ: ReadonlySet<string> = new Set([
   "blocks",
   "devices",
   "download",
+  "reactions",
 ]);

@@ -78,7 +78,9 @@ async fn carry_first(cx: &Context, entry: &Entry) -> Result {
         (REACTION, _) if cx.live_reaction(entry.parent, reaction).is_some() => return Ok(()),
         // Matrix takes an edit only from the sender of the original.
         (EDIT, Some(original)) if original.sender == cx.names.bot() => &[Way::Bot],
-        (EDIT, Some(original)) if !cx.names.is_ours(&original.sender) => return Ok(()),
+        (EDIT, Some(original)) if cx.names.ghost(&entry.author).as_ref() != Some(&original.sender) => {
+            return Ok(());
+        }
         _ => &[Way::Ghost, Way::RepairedGhost],
     };
     let mut refusal = Code::HomeserverRefused.failure("the author's name is too long for a Matrix id");

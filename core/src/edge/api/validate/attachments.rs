@@ -1,22 +1,21 @@
-//! The rules for the members of `upload` and `download`, and for the attachments of a message.
+//! The rules for the fields of the methods for files, and for the attachments of a message.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use zerocopy::IntoBytes as _;
 
-use super::{Valid, consistency};
-use crate::edge::api::{Arguments, NewDownload, NewUpload, Refusal, Request};
+use super::{Valid, consistency, key, message_seq};
+use crate::edge::api::{Arguments, MessageFile, NewDownload, NewUpload, Original, Refusal, Request};
 use crate::wire::attachments::{ATTACHMENTS_MAX, AttachmentId};
 use crate::wire::hex;
 
 const TYPE_MAX: usize = 255;
 const NAME_MAX: usize = 1024;
 
-#[inline(never)]
-fn id(text: &str) -> Option<AttachmentId> {
-    let mut id = AttachmentId::default();
-    hex::decode_into(text, id.as_mut_bytes()).map(|()| id)
+fn attachment(members: &dyn Arguments<'_>) -> Result<AttachmentId, Refusal> {
+    AttachmentId::parse(&members.required_text("attachment")?)
+        .ok_or(Refusal::of_member("attachment", "must be an id from `upload`"))
 }
 
 /// The encoded ids of a message's attachments.
@@ -25,7 +24,7 @@ pub(super) fn attachments(members: &dyn Arguments<'_>) -> Result<Option<Box<[u8]
     let (wrong, mut list) =
         (Refusal::of_member("attachments", "must be a list of at most 10 ids from `upload`"), Vec::new());
     for text in ids.filter(|ids| ids.len() <= ATTACHMENTS_MAX).ok_or(wrong)? {
-        list.extend_from_slice(id(&text).ok_or(wrong)?.as_bytes());
+        list.extend_from_slice(AttachmentId::parse(&text).ok_or(wrong)?.as_bytes());
     }
     Ok((!list.is_empty()).then(|| list.into()))
 }
@@ -47,11 +46,23 @@ pub(crate) fn upload<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
 }
 
 pub(crate) fn download<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
-    let id = id(&members.required_text("attachment")?)
-        .ok_or(Refusal::of_member("attachment", "must be an id from `upload`"))?;
-    let (seq, name) = (members.number("seq")?.unwrap_or(0), members.text("name")?.unwrap_or_default());
+    let file = MessageFile { id: attachment(members)?, seq: members.number("seq")?.unwrap_or(0) };
+    let name = members.text("name")?.unwrap_or_default();
     if name.len() > NAME_MAX {
         return Err(Refusal::of_member("name", "must be at most 1,024 bytes of UTF-8"));
     }
-    Ok(Request::Download(NewDownload { id, seq, name: name.into() }.into(), consistency(members)?))
+
+    let lifetime_s = members.number("lifetime")?.unwrap_or(0);
+    Ok(Request::Download(NewDownload { file, name: name.into(), lifetime_s }.into(), consistency(members)?))
+}
+
+pub(crate) fn forward<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
+    let room = members.required_text("from_room")?.into();
+    let file = MessageFile { id: attachment(members)?, seq: members.number("from_seq")?.unwrap_or(0) };
+    Ok(Request::Forward(Original { room, file }.into()))
+}
+
+pub(crate) fn attachment_remove<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
+    let file = MessageFile { id: attachment(members)?, seq: message_seq(members.required_number("seq")?)? };
+    Ok(Request::RemoveFile(file, key(members)?))
 }

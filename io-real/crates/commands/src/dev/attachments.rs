@@ -2,13 +2,16 @@
 
 use std::io::{self, ErrorKind, Write as _};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Router;
 use axum::extract::Request;
-use axum::http::header::{CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
+use axum::http::header::{
+    ACCEPT_RANGES, CONTENT_DISPOSITION, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, RANGE,
+};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::any;
@@ -25,6 +28,8 @@ use tigerchat_runtime::error::numbered;
 use tigerchat_runtime::net::objects::{Objects, Probed, StoreError, content_disposition};
 
 const PATH: &str = "/dev/files/";
+/// The grant of a copy has this in place of a size, and the original in place of a digest.
+const COPY: &str = "copy";
 const SWEEP: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -83,6 +88,10 @@ impl AttachmentStore for Folder {
         SignedUrl { url, headers: vec![("content-type", "application/octet-stream".into())] }
     }
 
+    fn sign_copy(&self, object: &str, validity: UrlValidity, original: &str) -> Option<SignedUrl> {
+        Some(SignedUrl { url: self.sign("PUT", validity, object, [COPY, original]), headers: Vec::new() })
+    }
+
     fn sign_download(&self, object: &str, validity: UrlValidity, content_type: &str, name: &str) -> String {
         self.sign("GET", validity, object, [content_type, &content_disposition(name)])
     }
@@ -117,6 +126,31 @@ fn refuse(status: StatusCode, code: ErrorCode, cause: impl std::fmt::Display) ->
     (status, numbered(code, cause) + "\n").into_response()
 }
 
+/// The bytes that a header `Range` asks for. `None` unless it has one valid range, and then HTTP lets a server ignore it.
+fn parse_range(header: &str, size: usize) -> Option<Range<usize>> {
+    match header.strip_prefix("bytes=")?.split_once('-')? {
+        ("", count) => Some(size.saturating_sub(count.parse().ok()?)..size),
+        (first, "") => Some(first.parse().ok()?..size),
+        (first, last) => {
+            let first: usize = first.parse().ok()?;
+            let last: usize = last.parse().ok()?;
+            (first <= last).then_some(first..last.saturating_add(1).min(size))
+        }
+    }
+}
+
+fn part_of(bytes: Vec<u8>, header: &str) -> Response {
+    let size = bytes.len();
+    let Some(range) = parse_range(header, size) else { return bytes.into_response() };
+    if range.is_empty() {
+        let headers = [(CONTENT_RANGE, format!("bytes */{size}"))];
+        return (StatusCode::RANGE_NOT_SATISFIABLE, headers, Vec::<u8>::new()).into_response();
+    }
+
+    let headers = [(CONTENT_RANGE, format!("bytes {}-{}/{size}", range.start, range.end - 1))];
+    (StatusCode::PARTIAL_CONTENT, headers, bytes[range].to_vec()).into_response()
+}
+
 async fn serve(folder: Arc<Folder>, request: Request) -> Response {
     let Some([object, first, second]) = folder.granted(&request) else {
         return refuse(
@@ -125,12 +159,16 @@ async fn serve(folder: Arc<Folder>, request: Request) -> Response {
             "the URL has expired, or is not for this request",
         );
     };
+    let range = request.headers().get(RANGE).and_then(|it| it.to_str().ok()).unwrap_or_default().to_owned();
     let mut upload = None;
     if request.method() == Method::PUT {
         let bytes = axum::body::to_bytes(request.into_body(), first.parse().unwrap_or(0)).await;
         upload = Some(bytes.ok().filter(|bytes| bytes.len().to_string() == first));
     }
     let answer = move || match upload {
+        Some(_) if first == COPY => {
+            folder.write(&object, &std::fs::read(folder.file(&second))?).map(|()| ().into_response())
+        }
         Some(Some(bytes)) if Digest::of(&bytes).to_string() == second => {
             folder.write(&object, &bytes).map(|()| ().into_response())
         }
@@ -143,8 +181,9 @@ async fn serve(folder: Arc<Folder>, request: Request) -> Response {
                 (CONTENT_TYPE, first),
                 (CONTENT_DISPOSITION, second),
                 (CONTENT_SECURITY_POLICY, "sandbox".into()),
+                (ACCEPT_RANGES, "bytes".into()),
             ];
-            std::fs::read(folder.file(&object)).map(|bytes| (headers, bytes).into_response())
+            std::fs::read(folder.file(&object)).map(|bytes| (headers, part_of(bytes, &range)).into_response())
         }
     };
     tokio::task::spawn_blocking(answer).await.expect("it does not panic").unwrap_or_else(|error| match error

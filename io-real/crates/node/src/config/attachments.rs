@@ -161,6 +161,7 @@ impl Config {
         settings.identity = Some(store.identity());
         settings.keep_deleted = self.duration("attachments.keep_deleted");
         settings.url_lifetime = self.duration("attachments.url_lifetime");
+        settings.stream_lifetime = self.duration("attachments.stream_lifetime");
         settings.unused = self.duration("attachments.keep_unused");
         settings.sweep = self.duration("attachments.sweep_every");
         settings.tenants = self.tenants.iter().map(|it| (it.id, it.attachments.limits())).collect();

@@ -192,6 +192,7 @@ const GENERAL: &[Setting] = &[
     setting("attachments.ca_file", Own, Kind::Path, Derived("the system's authorities"), "PEM certificates to trust for the store."),
     setting("attachments.allow_http", Own, BOOLEAN, Value("false"), "Allows an http URL that is not on loopback, so that the network can read files."),
     setting("attachments.url_lifetime", Edges, Kind::Duration(Duration::from_secs(1), Duration::from_secs(3_600)), Value("5m"), "The time in which a client must begin to use a signed URL."),
+    setting("attachments.stream_lifetime", Edges, Kind::Duration(Duration::from_secs(1), Duration::from_secs(7 * 86_400)), Value("6h"), "The longest lifetime that a client may request for a download's URL, as for a player."),
     setting("attachments.keep_unused", Edges, Kind::Duration(Duration::from_secs(2), Duration::from_secs(30 * 86_400)), Value("1d"), "How long an upload waits for a message to name it. It must outlast the slowest transfer, and twice `url_lifetime`."),
     setting("attachments.keep_deleted", Edges, Kind::Duration(Duration::ZERO, Duration::from_secs(365 * 86_400)), Value("0s"), "How long the files of deleted rooms and expired messages stay, so that a backup can bring them back. An erasure never waits."),
     setting("attachments.keep_versions", Edges, BOOLEAN, Value("false"), "Leaves the old versions of removed files to the rules of a versioned bucket."),

@@ -1,8 +1,8 @@
-//! The members of `upload` and `download`, and the attachments of messages.
+//! The fields of the methods for files and of `reactions`, and the attachments of messages.
 
 use serde_json::{Value, json};
 
-use super::{Context, Generator};
+use super::{Context, EMOJIS, Generator};
 use crate::call::Call;
 use crate::state::Room;
 
@@ -32,6 +32,7 @@ impl Generator {
                 Some(named.map_or_else(|| self.any_upload(context), |it| it.0.clone()).into())
             }
             ("download", "seq") => self.percent(40).then(|| self.seq(room).into()),
+            ("download", "lifetime") => self.percent(30).then(|| self.below(100_000).into()),
             ("download", "name") => self.percent(50).then(|| "\"🐯\".png".into()),
             ("publish", "attachments") => {
                 let unused = room.uploads.iter().filter(|it| it.1.seq == 0 && it.1.owner == call.user());
@@ -42,6 +43,39 @@ impl Generator {
                 }
                 (!ids.is_empty()).then(|| ids.into())
             }
+            _ => self.of_content(context, room, call, name),
+        }
+    }
+
+    /// The fields of `forward`, `attachment_remove` and `reactions`.
+    fn of_content(&mut self, context: Context<'_>, room: &Room, call: &Call, name: &str) -> Option<Value> {
+        let rooms = &context.state().rooms;
+        let uploads = rooms.get(call.text("from_room")).map_or(&room.uploads, |it| &it.uploads);
+        let named = || uploads.iter().filter(|it| it.1.seq > 0);
+        match (call.method, name) {
+            ("forward", "from_room") => {
+                let with_files = rooms.iter().filter(|(_, it)| it.uploads.values().any(|it| it.seq > 0));
+                Some(self.pick_any(with_files).map_or_else(|| self.room(context), |it| it.0.clone()).into())
+            }
+            ("forward", "from_seq") => {
+                uploads.get(call.text("attachment")).filter(|_| self.percent(50)).map(|it| it.seq.into())
+            }
+            ("forward" | "attachment_remove", "attachment") => {
+                let fitting = named().filter(|it| call.number("seq").is_none_or(|seq| seq == it.1.seq));
+                let chosen = self.pick_any(fitting).filter(|_| self.percent(85));
+                Some(chosen.map_or_else(|| self.any_upload(context), |it| it.0.clone()).into())
+            }
+            ("attachment_remove", "seq") => {
+                let chosen = self.pick_any(named()).filter(|_| self.percent(90));
+                Some(chosen.map_or_else(|| self.seq(room), |it| it.1.seq).into())
+            }
+            ("reactions", "seq") => {
+                let chosen = self.pick_any(&room.reactions).filter(|_| self.percent(80));
+                Some(chosen.map_or_else(|| self.seq(room), |it| it.0).into())
+            }
+            ("reactions", "emoji") => self.percent(30).then(|| self.pick(&EMOJIS).into()),
+            // A cursor is opaque, so only the one of the first page is known.
+            ("reactions", "after") => self.percent(20).then(|| "".into()),
             _ => self.of_global_rooms(context, room, call, name),
         }
     }

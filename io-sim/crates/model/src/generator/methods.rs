@@ -22,6 +22,7 @@ fn weight(method: &str) -> u64 {
         "room_open" | "room_create" | "direct_open" | "room_delete" | "receipt" => 2,
         "user_set" | "unblock" | "report" => 2,
         "import" | "confirm" | "upload" | "download" => 1,
+        "forward" | "attachment_remove" | "reactions" => 1,
         "device_remove" => 1,
         "devices" | "key_package_claim" | "handshake" => 2,
         "device_set" => 3,
@@ -41,6 +42,7 @@ pub(super) fn factor(context: Context<'_>, room: &str, method: &str) -> u64 {
     let is_subscribed = || context.subscriptions().iter().any(|it| *it == room);
     let is_missing = || !state.rooms.contains_key(room) && !room.starts_with('@');
     let is_global = || state.rooms.get(room).is_some_and(|it| it.regions.is_some());
+    let has_files = |room: &Rc<Room>| room.uploads.values().any(|it| it.seq > 0);
     let has_unused =
         |room: &Rc<Room>| room.uploads.values().any(|it| it.seq == 0 && it.owner == context.login.user());
 
@@ -71,7 +73,10 @@ pub(super) fn factor(context: Context<'_>, room: &str, method: &str) -> u64 {
         "room_create" | "room_open" if is_missing() => 500,
         "upload" if context.setup.attachments.is_some() => 180,
         "download" if state.rooms.get(room).is_some_and(|it| !it.uploads.is_empty()) => 90,
-        "upload" | "download" => 3,
+        "forward" if state.rooms.values().any(has_files) => 60,
+        "attachment_remove" if state.rooms.get(room).is_some_and(has_files) => 60,
+        "reactions" if state.rooms.get(room).is_some_and(|it| !it.reactions.is_empty()) => 60,
+        "upload" | "download" | "forward" | "attachment_remove" | "reactions" => 3,
         "publish" if context.floods() => 150,
         "publish" if state.rooms.get(room).is_some_and(has_unused) => 40,
         "room_update" if state.rooms.get(room).is_some_and(|room| context.may_expire(room)) => 400,

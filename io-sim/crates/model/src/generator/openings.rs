@@ -190,11 +190,22 @@ fn deleted(script: &mut Writer<'_>) {
 /// The last upload exceeds a small share, and otherwise stays unused.
 fn attachments(script: &mut Writer<'_>) {
     let Some(rules) = script.setup.attachments else { return };
-    let [_, bob, ..] = &script.users();
+    let [ada, bob, cy, ..] = &script.users();
     script.create(json!({}));
     script.user(bob, "upload", rules.largest_upload());
     script.user(bob, "upload", rules.largest_upload());
     script.user(bob, "publish", json!({"attachments": CURRENT}));
+
+    // The copy outlives its original.
+    let remover = script.generator.pick(&[ada, bob]);
+    script.user(cy, "forward", json!({"from_room": script.room, "attachment": CURRENT}));
+    script.user(
+        remover,
+        "attachment_remove",
+        json!({"seq": CURRENT, "attachment": CURRENT, "epoch": CURRENT}),
+    );
+    script.user(cy, "publish", json!({"attachments": CURRENT}));
+    script.user(bob, "upload", rules.largest_upload());
     script.user(bob, "upload", rules.largest_upload());
 }
 

@@ -89,7 +89,8 @@ fn check_room(room: &Room, user: &str, item: &Value, when: When) -> Verdict {
     let users: Vec<&str> = room.members().map(|(name, _)| name.as_str()).collect();
     item.has("users", (room.kind == "direct").then_some(users))?;
     check_own_state(room, user, item, when)?;
-    match room.entries.iter().rfind(|entry| entry.kind == MESSAGE && entry.seq > room.removed.0) {
+    let mut intact = room.entries.iter().filter(|entry| !room.erased.contains(&entry.seq));
+    match intact.rfind(|entry| entry.kind == MESSAGE && entry.seq > room.removed.0) {
         _ if room.withholds_text() => item.has("last", Value::Null),
         Some(last) if item["last"].is_null() && (last.seq <= room.removed.1 || room.was_vacant) => Ok(()),
         Some(last) => check_current(room, last, &item["last"]),

@@ -2,6 +2,7 @@
 
 mod history;
 mod inbox;
+mod reactions;
 
 use serde_json::Value;
 
@@ -39,6 +40,7 @@ pub(crate) fn judge(state: &State, call: &Call, outcome: &Result<Value, Value>, 
     let receipt = call.number("seq").unwrap_or(room.head());
     match call.method {
         "history" => return history::judge(room, call, outcome),
+        "reactions" => return reactions::judge(room, &state.people, call, outcome),
         "download" => return attachments::judge_download(room, call, outcome),
         "export" => return global::judge_export(room, has_ended, call, outcome),
         "receipt" => {

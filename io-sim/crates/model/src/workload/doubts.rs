@@ -44,6 +44,12 @@ impl Doubt {
             Risk::Repetition => could_undo(&self.call, call),
             // The new token could be revoked before the edge sees it.
             Risk::Effect if self.call.method == "revoke" => call.method == "refresh",
+            // Nothing tells the op at which the original was read.
+            Risk::Effect | Risk::Line
+                if call.method == "forward" && call.text("from_room") == self.call.room() =>
+            {
+                true
+            }
             // Nothing tells the op of a block's copy, or of a report's read.
             Risk::Effect => changes_block || (call.method == "report" && has_same_room),
             Risk::Line => changes_block || (call.is_write() && has_same_room),
@@ -135,7 +141,7 @@ impl Workload {
     /// Takes a write of which an attempt got no answer, with the final answer to a later attempt if there is one.
     pub(super) fn note_doubt(&mut self, call: Call, outcome: Option<&Result<Value, Value>>, now: u64) {
         // An upload whose reply is lost is never used.
-        if call.method == "upload" || request::refusals(&call, &self.setup).is_certain() {
+        if matches!(call.method, "upload" | "forward") || request::refusals(&call, &self.setup).is_certain() {
             return;
         }
 

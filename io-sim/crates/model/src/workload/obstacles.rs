@@ -9,6 +9,8 @@ use crate::call::Call;
 /// The first release of the model's methods, and the first in which a room can gain regions.
 const MODEL_RELEASE: u32 = 3;
 const REGIONS_RELEASE: u32 = 4;
+/// The first release that lists reactions and removes files.
+const CONTENT_RELEASE: u32 = 4;
 
 /// What the driver sees in the shards.
 #[doc(hidden)]
@@ -30,6 +32,9 @@ impl Obstacles {
         match call.method {
             "changes" if self.lowest_release < MODEL_RELEASE => Some("call-before-upgrade"),
             "changes" if self.lacks_space => Some("changes-without-space"),
+            "reactions" | "attachment_remove" if self.lowest_release < CONTENT_RELEASE => {
+                Some("call-before-upgrade")
+            }
             "room_update" if call.gives("regions") && self.lowest_release < REGIONS_RELEASE => {
                 Some("call-before-upgrade")
             }
@@ -63,7 +68,8 @@ impl Workload {
         if matches!(call.method, "changes" | "user_export") {
             return self.setup.regions.is_some();
         }
-        self.auditor.shards.latest().rooms.get(call.room()).is_some_and(|room| room.regions.is_some())
+        let read = if call.method == "forward" { call.text("from_room") } else { call.room() };
+        self.auditor.shards.latest().rooms.get(read).is_some_and(|room| room.regions.is_some())
     }
 }
 

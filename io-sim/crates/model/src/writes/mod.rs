@@ -104,6 +104,7 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
     }
     let mut refusals = refusals(state, write);
     setup.tables.allow(call, setup, &mut refusals);
+    attachments::check_original(write.tenant, call, &mut refusals);
     attachments::check_bytes(state, call, setup, &mut refusals);
     if setup.has_tenant_share {
         quotas::check_tenant(state, call, setup.has_earlier_rooms, &mut refusals);
@@ -122,6 +123,7 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
         next.keys.push(Rc::new(UsedKey { call: call.clone(), result: result.clone(), has_entry }));
     }
     if let Some(room) = next.rooms.get_mut(result["room"].as_str().unwrap_or(call.room())) {
+        Rc::make_mut(room).predates_release_4 |= call.is_early || next.op <= setup.release_3_through;
         let is_change = has_entry && ["member_set", "member_remove", "room_update"].contains(&call.method);
         rooms::retain(Rc::make_mut(room), setup, is_change || call.method == "read");
     }
@@ -170,7 +172,7 @@ fn judge_repeat(state: &State, used: &UsedKey, write: Write<'_>) -> Verdict {
             used.has_entry && !call.gives("key") && room.is_some_and(|room| seq <= room.removed.1);
         refusals.when(!is_same && !is_erased && !may_be_gone, "key_conflict");
         // The edits and reactions of an erased message follow it a little later.
-        let is_part = ["edit", "react"].contains(&used.call.method);
+        let is_part = ["edit", "react", "attachment_remove"].contains(&used.call.method);
         refusals.perhaps(!is_same && (!is_erased || is_part), "key_conflict");
     }
     let Some(result) = refusals.judge(&write.answer.outcome)? else { return Ok(()) };
@@ -224,7 +226,8 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
         let since = if call.method == "read" { write.floor } else { write.start.op };
         room.epoch > since && state.deleted.iter().any(|(name, _)| name == call.room())
     };
-    let reads_first = ["edit", "erase", "react", "read", "room_delete"].contains(&call.method);
+    let reads_first =
+        ["edit", "erase", "react", "read", "room_delete", "attachment_remove"].contains(&call.method);
     refusals.perhaps(reads_first && state.rooms.get(call.room()).is_some_and(was_replaced), "epoch_mismatch");
     refusals
 }
@@ -233,14 +236,16 @@ pub(crate) fn refusals_in(room: &Room, people: &People, call: &Call, when: When)
     let mut refusals = Refusals::default();
     refusals.when(call.number("expect_seq").is_some_and(|seq| seq != room.head()), "expectation_failed");
     refusals.when(
-        matches!(call.method, "publish" | "edit" | "react" | "upload") && people.stops_in(room, call),
+        matches!(call.method, "publish" | "edit" | "react" | "upload" | "forward")
+            && people.stops_in(room, call),
         "blocked",
     );
     encryption::check_basis(room, call, &mut refusals);
     match call.method {
         "publish" => messages::check_publish(room, call, when, &mut refusals),
         "report" => _ = target(room, call, &mut refusals),
-        "upload" => room.check_writer(call, when, &mut refusals),
+        "attachment_remove" => attachments::check_removal(room, call, when, &mut refusals),
+        "upload" | "forward" => room.check_writer(call, when, &mut refusals),
         "edit" | "react" => messages::check_annotation(room, call, when, &mut refusals),
         "erase" => messages::check_erasure(room, call, when, &mut refusals),
         "read" | "inbox_set" => members::check_marker(room, call, &mut refusals),
@@ -266,9 +271,7 @@ fn apply(state: &mut State, write: Write<'_>, result: &Value) -> Verdict {
             return state.people_mut().devices.apply(call, result, write.answer.follows_unknown);
         }
         "inbox_set" => members::set_inbox(state.room_mut(call.room()), call),
-        "upload" => {
-            return attachments::begin(state.room_mut(call.room()), call, (write.setup, write.when), result);
-        }
+        "upload" | "forward" => return attachments::begin(state.room_mut(call.room()), write, result),
         "room_open" => return rooms::open(state, call, result),
         "room_create" => return rooms::create(state, write.setup, call, result),
         "direct_open" => return rooms::open_direct(state, call, result),
@@ -287,6 +290,7 @@ fn add_entry(room: &mut Room, write: Write<'_>, result: &Value) -> Verdict {
     let content = match call.method {
         "publish" => messages::publish(room, call, seq, time),
         "edit" => messages::edit(call),
+        "attachment_remove" => Some((EDIT, call.members.number("seq"), attachments::remove(room, call))),
         "handshake" => Some((HANDSHAKE, 0, encryption::handshake_body(call))),
         "react" => messages::react(room, call),
         "erase" if call.client == OPERATOR => messages::repeat_erasure(room, call),

@@ -72,6 +72,9 @@ pub(super) static ROUTES: &[Route] = &[
     route(Method::POST, "/v1/device-lookups", "devices"),
     creating("/v1/rooms/{room}/attachments", "upload"),
     route(Method::GET, "/v1/rooms/{room}/attachments/{attachment}", "download"),
+    creating("/v1/rooms/{room}/attachment-copies", "forward"),
+    route(Method::DELETE, "/v1/rooms/{room}/messages/{seq}/attachments/{attachment}", "attachment_remove"),
+    route(Method::GET, "/v1/rooms/{room}/messages/{seq}/reactions", "reactions"),
 ];
 
 impl Route {

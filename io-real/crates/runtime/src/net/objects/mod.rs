@@ -38,6 +38,8 @@ const ERROR_MAX: u64 = 4096;
 const MARKER_MAX: u64 = 256;
 /// The type of every stored object, so that not even a public bucket serves a page.
 const STORED_TYPE: &str = "application/octet-stream";
+const COPY_SOURCE: &str = "x-amz-copy-source";
+const RESERVED: &percent_encoding::AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
 
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
@@ -271,6 +273,11 @@ fn error_code(xml: &str) -> &str {
     if code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()) { code } else { "" }
 }
 
+/// The header `Cache-Control` of a file. It never changes, but a browser may keep it only for the lifetime of its URL.
+fn cache_control(lifetime_s: u64) -> String {
+    format!("private, max-age={lifetime_s}, immutable")
+}
+
 /// The header `Content-Disposition` of a file that is saved, and never shown as a page.
 pub fn content_disposition(name: &str) -> String {
     // The marks of direction would let `gpj.exe` read as `exe.jpg`.
@@ -282,8 +289,7 @@ pub fn content_disposition(name: &str) -> String {
     if name.is_empty() {
         return "attachment".into();
     }
-    const ESCAPED: &percent_encoding::AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
-    format!("attachment; filename*=UTF-8''{}", utf8_percent_encode(&name, ESCAPED))
+    format!("attachment; filename*=UTF-8''{}", utf8_percent_encode(&name, RESERVED))
 }
 
 /// The algorithm is named only where that is needed, because a bucket's CORS rules must allow each header.
@@ -305,9 +311,22 @@ impl AttachmentStore for Bucket {
         }
     }
 
+    fn sign_copy(&self, object: &str, validity: UrlValidity, original: &str) -> Option<SignedUrl> {
+        const ESCAPED: &percent_encoding::AsciiSet = &RESERVED.remove(b'/');
+        let path = format!("/{}/{}{original}", self.location.bucket, self.location.prefix);
+        let source = utf8_percent_encode(&path, ESCAPED).to_string();
+        let url = self.sign(
+            Method::Put,
+            self.url(&self.public, object),
+            validity,
+            [&[], &[(COPY_SOURCE, &source)]],
+        );
+        Some(SignedUrl { url, headers: vec![(COPY_SOURCE, source)] })
+    }
+
     fn sign_download(&self, object: &str, validity: UrlValidity, content_type: &str, name: &str) -> String {
         let query = [
-            ("response-cache-control", "private, no-store"),
+            ("response-cache-control", &*cache_control(validity.seconds)),
             ("response-content-disposition", &content_disposition(name)),
             ("response-content-type", content_type),
         ];

@@ -1,0 +1,89 @@
+//! The removal of one file from a message that stays.
+//!
+//! Invariant: the file ends in the same op as the edit that takes it out of the body, and that edit undoes no other.
+
+use alloc::vec::Vec;
+
+use crate::chat::entries::Stored;
+use crate::chat::ids::{RoomId, Seq};
+use crate::chat::messages::ReadAt;
+use crate::chat::rows::attachments::Attachment;
+use crate::chat::rows::messages::FILE_REMOVED;
+use crate::chat::{Chat, Refusal, Turn, name_excess};
+use crate::errors::ErrorCode;
+use crate::store::history::reader::Blocks;
+use crate::store::rows::Source;
+use crate::types::TenantId;
+use crate::wire::attachments::{AttachmentId, FileRemoval};
+use crate::wire::chat::{JSON, Outcome, Publish};
+use crate::wire::rooms::Role;
+
+impl Chat {
+    #[cold]
+    pub(in crate::chat) fn remove_file(
+        &mut self,
+        turn: Turn,
+        entry: &Publish<'_>,
+        room: RoomId,
+        removal: FileRemoval<'_>,
+        feed: &mut Vec<u8>,
+    ) -> Result<Outcome, Refusal> {
+        if !turn.rules.content {
+            return Err(ErrorCode::UpgradePending.into());
+        }
+        self.require_role(turn, room, entry.user, if removal.is_own { Role::None } else { Role::Moderator })?;
+        self.require_mutable(room)?;
+        self.check_basis(room, None)?;
+        self.check_removal_edit(turn, room, &Publish { body: removal.body, ..*entry })?;
+
+        let source = &mut Source::fetched();
+        let read_at = ReadAt { epoch: removal.epoch, head: Seq(removal.head) };
+        let message = self.target(room, Seq(entry.parent), read_at)?;
+        if self.summary(source, message).last_edit > self.entry_at(room, read_at.head).position {
+            return Err(ErrorCode::RoomChanged.into());
+        }
+
+        // A body can name any id as a preview, so only this message's files are removed.
+        let ids = AttachmentId::all(removal.ids);
+        let is_attached = |it: &Attachment| it.message() == message && !it.is_removed();
+        self.attachment(source, entry.tenant, &ids[0])
+            .filter(is_attached)
+            .ok_or(ErrorCode::AttachmentUnknown)?;
+        for id in ids {
+            if let Some(attachment) = self.attachment(source, entry.tenant, id).filter(is_attached) {
+                self.put_removed(entry.tenant, id, attachment);
+            }
+        }
+
+        self.change_summary(message, &mut |summary| summary.flags |= FILE_REMOVED);
+        self.store_edit(message, entry);
+        Ok(self.append_as(turn, entry, Stored { body: Some(removal.body), ..Stored::default() }, room, feed))
+    }
+
+    fn check_removal_edit(&self, turn: Turn, room: RoomId, edit: &Publish<'_>) -> Result<(), ErrorCode> {
+        if edit.body.len() + name_excess(edit.user, JSON) > self.limits.body_max as usize {
+            return Err(ErrorCode::BodyTooLarge);
+        }
+        if self.is_global(room) {
+            self.check_global_size(edit)?;
+        }
+        self.check_entry(turn, edit)
+    }
+
+    /// Whether a message's file was removed from it. `None` if the room or a block is missing.
+    #[doc(hidden)]
+    pub fn has_removed_file(
+        &self,
+        tenant: TenantId,
+        room: &str,
+        seq: u64,
+        id: &str,
+        blocks: &mut dyn Blocks,
+    ) -> Option<bool> {
+        let source = &mut Source::new(blocks);
+        let message = self.entry_at(self.rooms.find(&self.forest, tenant, room)?, Seq(seq));
+        let is_removed = self.summary(source, message).shows(FILE_REMOVED)
+            && self.attachment(source, tenant, &AttachmentId::parse(id)?).is_none_or(|it| it.is_removed());
+        source.check().ok().map(|()| is_removed)
+    }
+}
