@@ -6,11 +6,12 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use super::DENSE_ROOMS;
 use super::user_sums::{UserSums, user_tag};
-use super::{DENSE_ROOMS, Name};
 use crate::chat::ids::RoomId;
 use crate::chat::names::StoredName;
 use crate::errors::ErrorCode;
+use crate::sha256::Pieces;
 use crate::store::forest::Forest;
 use crate::types::TenantId;
 use crate::wire::rooms::{Context, DIRECT};
@@ -47,11 +48,21 @@ type Counts = [u32; 7];
 /// The tenants that are counted without allocation.
 const TENANTS: usize = 64;
 
+/// A digest in place of a user's name, because each room may have its own creator.
+fn user_key(table: Table, tenant: TenantId, user: &str) -> [u8; 16] {
+    let mut pieces = Pieces::new();
+    pieces.put(&[table as u8]);
+    pieces.put(&tenant.0.to_le_bytes());
+    pieces.put(StoredName::of(user).as_bytes());
+    *pieces.finalize().first_chunk().expect("32 bytes")
+}
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct QuotaUsage {
     /// Sorted by tenant.
     tenants: Vec<(TenantId, Counts)>,
-    users: BTreeMap<(TenantId, Name), Counts>,
+    /// The counts that are not zero, by [`user_key`].
+    users: BTreeMap<[u8; 16], u32>,
     present: UserSums,
     /// Each room's threads in the table, up to the last room that has had one.
     /// Those of a deleted room are swept later, and no longer count.
@@ -74,8 +85,7 @@ impl QuotaUsage {
 
     /// Counts rows in or out. An empty `user` counts for the tenant only.
     pub(crate) fn add(&mut self, table: Table, tenant: TenantId, user: &str, rows: i32) {
-        let change = |counts: &mut Counts| {
-            let count = &mut counts[table as usize];
+        let change = |count: &mut u32| {
             *count = count.checked_add_signed(rows).expect("only rows that were counted are removed");
         };
         let at = self.find(tenant).unwrap_or_else(|at| {
@@ -83,14 +93,14 @@ impl QuotaUsage {
             at
         });
 
-        change(&mut self.tenants[at].1);
+        change(&mut self.tenants[at].1[table as usize]);
         if table == Table::Present {
             self.present.add(user_tag(tenant, &StoredName::of(user)), rows.into());
         } else if !user.is_empty() {
-            let key = (tenant, Name::of_user(user));
-            let counts = self.users.entry(key).or_default();
-            change(counts);
-            if *counts == Counts::default() {
+            let key = user_key(table, tenant, user);
+            let count = self.users.entry(key).or_default();
+            change(count);
+            if *count == 0 {
                 self.users.remove(&key);
             }
         }
@@ -138,14 +148,13 @@ impl QuotaUsage {
 
     /// The rows of a table that count against a tenant, or against one of its users.
     pub(crate) fn used(&self, table: Table, tenant: TenantId, user: Option<&str>) -> u32 {
-        let counts = match user {
+        match user {
             Some(user) if table == Table::Present => {
-                return self.present.get(user_tag(tenant, &StoredName::of(user))) as u32;
+                self.present.get(user_tag(tenant, &StoredName::of(user))) as u32
             }
-            Some(user) => self.users.get(&(tenant, Name::of_user(user))),
-            None => self.find(tenant).ok().map(|at| &self.tenants[at].1),
-        };
-        counts.map_or(0, |counts| counts[table as usize])
+            Some(user) => self.users.get(&user_key(table, tenant, user)).copied().unwrap_or(0),
+            None => self.find(tenant).map_or(0, |at| self.tenants[at].1[table as usize]),
+        }
     }
 }
 
