@@ -21,6 +21,20 @@ pub struct At {
     pub time: u64,
 }
 
+/// The rooms that an entry visits apart from its commands.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Visits {
+    /// The entry upgrades the release or sets the time back, and so may visit every room.
+    pub(crate) is_all: bool,
+    /// The room slots in which it cuts expired messages.
+    pub(crate) expiry: Range<u32>,
+    /// The number of its requests of any kind.
+    pub(crate) requests: u32,
+    /// An upper bound on the shard's time during its commands, in Unix nanoseconds.
+    pub(crate) latest_time: u64,
+}
+
 /// A deterministic state machine. `apply` is total: no input can make it fail or panic (H49).
 ///
 /// All output goes into buffers that the caller reuses, so the steady state does not allocate.
@@ -38,6 +52,17 @@ pub trait Machine {
         _blocks: &mut dyn Blocks,
     ) -> Result<(), Unanswered> {
         Ok(())
+    }
+
+    /// Precedes [`Self::prefetch`] while rows are evicted.
+    #[doc(hidden)]
+    fn set_visits(&mut self, _visits: Visits) {}
+
+    /// Evicts the rooms in these slots that were not used since the previous call, and returns the number of slots. From
+    /// then on, prefetches and queries must run as the trials of a replica.
+    #[doc(hidden)]
+    fn evict_idle(&mut self, _slots: Range<u32>) -> u32 {
+        0
     }
 
     /// Whether the state has work that empty ops would advance. This is only a hint.

@@ -32,6 +32,12 @@ impl Chat {
         done: &mut usize,
         blocks: &mut dyn Blocks,
     ) -> Result<(), Unanswered> {
+        let has_evicted = self.forest.residency().is_in_trial();
+        if has_evicted && !self.require_queued_rooms() {
+            // The trial is spoiled, so the caller loads those rooms and starts again.
+            return Ok(());
+        }
+
         let mut rows = self.forest.rows.fetched.take().unwrap_or_default();
         if *done == 0 {
             rows.reset(rows.len());
@@ -40,13 +46,17 @@ impl Chat {
             self.prefetched.steps = self.plan_tasks(timestamp, blocks, &mut rows)?;
             self.prefetched.timestamp = Some(timestamp);
             *done = 1;
+            if has_evicted {
+                self.require_rooms_of_entry();
+            }
         }
 
-        if self.is_rowless() {
+        let is_rowless = self.is_rowless();
+        if is_rowless && !has_evicted {
             return Ok(());
         }
         // The entry with an upgrade is fetched under the earlier release, and so treats misses as that release does.
-        self.prefetched.refuses_misses = self.rules().refuses_missed_rows;
+        self.prefetched.refuses_misses = self.rules().refuses_missed_rows && !is_rowless;
 
         let mut count = 1;
         let mut erasures = 0;
@@ -75,7 +85,11 @@ impl Chat {
             }
         }
 
-        self.forest.rows.fetched = Some(rows);
+        if has_evicted {
+            self.require_rooms_of_hand(count as u32);
+        }
+        // A shard without rows has come this far only to look up its rooms.
+        self.forest.rows.fetched = (!is_rowless).then_some(rows);
         result
     }
 
@@ -100,6 +114,10 @@ impl Chat {
         rows: &mut RowTable,
     ) -> Result<(), Unanswered> {
         let action = &command.action;
+        if self.forest.residency().is_in_trial() {
+            self.require_rooms_of_command(action);
+        }
+
         let mut source = Source::fetching(blocks, rows);
         let Subject { tenant, room, user } = action.subject();
         let id = self.rooms.find(&self.forest, tenant, room);

@@ -57,7 +57,7 @@ use core::ops::Range;
 use self::state::{Done, NEVER_FULL, Refusal, SECOND, Turn};
 pub(crate) use self::tables::PACKING;
 use self::tables::{Counters, Row as _, require};
-use crate::machine::{At, Machine, PutAnswer, Unanswered};
+use crate::machine::{At, Machine, PutAnswer, Unanswered, Visits};
 use crate::shard::map::SYSTEM;
 use crate::store::forest::Forest;
 use crate::store::history::reader::Blocks;
@@ -117,6 +117,20 @@ impl Chat {
         Self::with_packing(limits, layout, 0, Packing { plain_pages: 0, dense_rooms: 2, ..PACKING })
     }
 
+    /// Like [`Self::packed`], but its replica evicts every room as soon as it can. For tests, whose own reads get copies of
+    /// the evicted rows while `is_inspected` returns true.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn evicting(limits: Limits, layout: &Layout, is_inspected: fn() -> bool) -> Self {
+        let is_inspected = Some(is_inspected);
+        Self::with_packing(
+            limits,
+            layout,
+            0,
+            Packing { plain_pages: 0, dense_rooms: 2, is_inspected, ..PACKING },
+        )
+    }
+
     fn with_packing(limits: Limits, layout: &Layout, seed: u64, packing: Packing) -> Self {
         assert!(limits.is_sane(), "limits are checked where they come from: {limits:?}");
         Self::over(limits, seed, Forest::with_packing(forest_shape(&limits, layout), packing))
@@ -132,6 +146,15 @@ impl Machine for Chat {
         blocks: &mut dyn Blocks,
     ) -> Result<(), Unanswered> {
         self.fetch(timestamp, requests, done, blocks)
+    }
+
+    fn set_visits(&mut self, visits: Visits) {
+        self.visits = visits;
+    }
+
+    fn evict_idle(&mut self, slots: Range<u32>) -> u32 {
+        self.evict_rooms(slots);
+        self.rooms.len()
     }
 
     fn has_tasks(&self) -> bool {

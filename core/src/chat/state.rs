@@ -12,6 +12,7 @@ use super::tables::{
 };
 use super::{is_long_name, is_room_id, is_room_name, is_user_name};
 use crate::errors::ErrorCode;
+use crate::machine::Visits;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::store::history::Key as HistoryKey;
@@ -63,6 +64,8 @@ pub struct Chat {
     pub(super) forest: Forest,
     pub(super) scratch: Scratch,
     pub(super) prefetched: Prefetched,
+    /// What the next entry visits, while rooms are evicted. Not part of the state.
+    pub(super) visits: Visits,
     /// Commands executed by this process. Not part of the state.
     pub(super) commands: u64,
     /// The view in which the current entry was prepared. Not part of the state.
@@ -106,6 +109,7 @@ impl Chat {
             forest,
             scratch: Scratch::new(&limits),
             prefetched: Prefetched::default(),
+            visits: Visits::default(),
             commands: 0,
             entry_view: 0,
             history_id: 0,
@@ -227,6 +231,8 @@ impl Chat {
 pub(super) struct Prefetched {
     pub(super) timestamp: Option<u64>,
     pub(super) steps: Vec<Step>,
+    /// The evicted rooms that have yet to be loaded for the entry.
+    pub(super) queued_rooms: Vec<RoomId>,
     /// The salts and content digests of idempotency keys on disk.
     pub(super) digests: Map,
     /// The counts of the unresolved read markers, by position and user.

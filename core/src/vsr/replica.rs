@@ -455,6 +455,7 @@ impl<M: Machine> Replica<M> {
         self.serve_mirrors(effects);
         self.reads_turn(effects);
         self.queries_turn(effects);
+        self.eviction_turn();
         self.repair_turn(effects);
         self.continue_view_change(effects);
         self.scrub_turn(effects);

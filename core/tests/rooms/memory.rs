@@ -11,10 +11,11 @@ use tigerchat_core::store::grid::block::BlockRef;
 use tigerchat_core::store::history::reader::Blocks;
 use tigerchat_core::store::layout::Layout;
 use tigerchat_core::types::{RELEASE, TenantId};
-use tigerchat_core::wire::chat::{Command, KIND_MESSAGE, Key, OUTCOME, Outcome, Publish};
+use tigerchat_core::wire::chat::{Command, KIND_MESSAGE, Key, OUTCOME, Outcome, Publish, ROOM_NAME_MAX};
 use tigerchat_core::wire::codec::Reader;
+use tigerchat_core::wire::retention::Retain;
 use tigerchat_core::wire::rooms::{
-    Action, Capacity, Change, Context, KIND_ROOM, META_MAX, MemberList, Role, RoomCommand, RoomKind,
+    Action, Capacity, Change, Context, KIND_ROOM, META_MAX, MemberList, Quotas, Role, RoomCommand, RoomKind,
     Settings, TITLE_MAX,
 };
 
@@ -23,7 +24,8 @@ const LAYOUT: Layout =
 const MEMBERS: u32 = 5;
 const ROOMS_PER_OP: u32 = 64;
 const ROOMS_PER_INTERVAL: u32 = 1024;
-const UUID_BYTES: usize = 36;
+/// One in this many rooms stays in use.
+const BUSY_SHARE: usize = 8;
 const HOUR_MS: u64 = 3_600_000;
 
 thread_local! {
@@ -75,6 +77,22 @@ impl Blocks for Payloads {
     }
 }
 
+/// An encoded guard with four regions, the region to detach, and the home.
+fn regions_guard(names: [&str; 6]) -> Vec<u8> {
+    const NAME_BYTES: usize = 30;
+    let mut guard = vec![8, 0, 0, 0, 0, 0x81];
+    guard.extend(((names.len() * NAME_BYTES) as u32).to_le_bytes());
+    for name in names {
+        guard.extend(format!("{name:\0<NAME_BYTES$}").bytes());
+    }
+    guard.push(0);
+    guard
+}
+
+fn room_name(room: u32) -> String {
+    format!("{room:0ROOM_NAME_MAX$}")
+}
+
 /// A state machine whose tables grow as a primary proposes.
 struct GrowingShard {
     chat: Chat,
@@ -82,7 +100,9 @@ struct GrowingShard {
     op: u64,
     now_ms: u64,
     commands: Vec<u8>,
-    name_bytes: usize,
+    /// The messages of each room.
+    messages: u32,
+    is_global: bool,
 }
 
 impl GrowingShard {
@@ -95,15 +115,23 @@ impl GrowingShard {
             op: 0,
             now_ms: 1_800_000_000_000,
             commands: Vec::new(),
-            name_bytes: 12,
+            messages: 1,
+            is_global: false,
         }
     }
 
-    /// Adds a command to the next op. It has the terms of a sole tenant, so that the shard counts bytes.
     fn queue(&mut self, action: Action<'_>) {
+        self.queue_as(Context { is_admin: true, ..Context::default() }, None, action);
+    }
+
+    /// Adds a command to the next op. It has the terms of a sole tenant, so that the shard counts bytes.
+    fn queue_as(&mut self, context: Context, guard: Option<Vec<u8>>, action: Action<'_>) {
         let mut command = Vec::new();
-        let context = Context { is_admin: true, ..Context::default() };
         RoomCommand { context, action }.encode(&mut command).unwrap();
+        if let Some(guard) = guard {
+            let len = (guard.len() + command.len()) as u32;
+            command = [&len.to_le_bytes()[..], &guard, &command].concat();
+        }
 
         self.commands.extend((command.len() as u32 + 5).to_le_bytes());
         self.commands.extend([9, 1, 0, 0, 50]);
@@ -149,8 +177,8 @@ impl GrowingShard {
 
     /// Queues a room's creation in round zero, and a member's message in each later round.
     fn queue_entry(&mut self, room: u32, round: u32) {
-        let name = format!("{room:0width$}", width = self.name_bytes);
-        let users = Vec::from_iter((0..MEMBERS).map(|nth| format!("user-{}", room + nth)));
+        let name = room_name(room);
+        let users = Vec::from_iter((0..MEMBERS).map(|nth| format!("{:064}", room + nth)));
         let entry = Publish {
             tenant: TenantId(1),
             room: &name,
@@ -163,6 +191,9 @@ impl GrowingShard {
             content_type: "application/json",
             body: b"{}",
         };
+        if round > self.messages {
+            return self.queue_last_changes(Publish { kind: KIND_ROOM, ..entry });
+        }
         if round > 0 {
             return self.queue(Action::Plain(Command::Publish(entry)));
         }
@@ -171,9 +202,30 @@ impl GrowingShard {
         let members =
             MemberList::encode(users.iter().map(|user| (&**user, Role::Member)), &mut list).unwrap();
         let text = "x".repeat(META_MAX);
-        let settings = Settings { title: Some(&text[..TITLE_MAX]), meta: Some(&text), ..Settings::default() };
+        let settings = Settings {
+            title: Some(&text[..TITLE_MAX]),
+            meta: Some(&text),
+            slow_s: Some(600),
+            retain_bytes: Some(16),
+            ..Settings::default()
+        };
         let change = Change::Create { kind: RoomKind::Private, settings, members };
-        self.queue(Action::Entry(Publish { kind: KIND_ROOM, ..entry }, change));
+        let with_quota = Context { is_admin: false, quotas: Quotas { tenant_percent: 0, user_percent: 100 } };
+        let guard = self.is_global.then(|| regions_guard(["eu", "us", "", "", "", "eu"]));
+        self.queue_as(with_quota, guard, Action::Entry(Publish { kind: KIND_ROOM, ..entry }, change));
+    }
+
+    /// Gives a room its own retention, and detaches a peer that would lag forever.
+    fn queue_last_changes(&mut self, entry: Publish<'_>) {
+        let Publish { tenant, room, user, .. } = entry;
+        let retain = Retain { tenant, room, user, messages: Some(999_999), age_s: Some(99_999_999) };
+        self.queue(Action::Plain(Command::Retain(retain)));
+
+        if self.is_global {
+            let guard = regions_guard(["", "", "", "", "us", ""]);
+            let admin = Context { is_admin: true, ..Context::default() };
+            self.queue_as(admin, Some(guard), Action::Entry(entry, Change::Update(Settings::default())));
+        }
     }
 
     fn run_round(&mut self, rooms: Range<u32>, round: u32) {
@@ -185,34 +237,44 @@ impl GrowingShard {
         }
     }
 
-    /// Creates private rooms with the longest title and `meta`, in which each member writes once, an hour after the previous one.
+    /// Creates private rooms with all settings and the longest texts, each by another user. Their messages are an hour apart.
     fn with_rooms(mut self, rooms: u32) -> Self {
         self.queue(Action::Grow(Capacity { rooms: 512, ..Capacity::default() }));
+        self.queue(Action::TrackChanges);
         self.execute();
 
         for first in (0..rooms).step_by(ROOMS_PER_INTERVAL as usize) {
-            (0..=MEMBERS).for_each(|round| self.run_round(first..first + ROOMS_PER_INTERVAL, round));
+            (0..=self.messages + 1)
+                .for_each(|round| self.run_round(first..first + ROOMS_PER_INTERVAL, round));
             self.end_interval();
         }
         self
     }
 
-    /// All memory that the state machine owns, once its last changes are in a checkpoint.
-    fn idle_memory(mut self) -> usize {
+    /// Stores all changes, and then sweeps twice, while some rooms are in use.
+    fn evict_all_but(&mut self, busy: &[u32]) {
         assert_eq!(self.chat.rooms_with_unmoved_texts(), 0);
         (0..3).for_each(|_| self.end_interval());
+
+        self.chat.evict_idle(0..u32::MAX);
+        assert!(busy.iter().all(|room| self.chat.room(TenantId(1), &room_name(*room)).is_some()));
+        self.chat.evict_idle(0..u32::MAX);
+    }
+
+    /// All memory that the state machine owns, once its rooms are idle.
+    fn idle_memory(mut self) -> usize {
+        self.evict_all_but(&[]);
         let before = FREED.get();
         drop(self.chat);
         FREED.get() - before
     }
 }
 
-#[test]
-fn an_idle_private_room_takes_at_most_300_bytes() {
+fn assert_small_when_idle(messages: u32, is_global: bool) {
     const FEW: u32 = 4 * ROOMS_PER_INTERVAL;
     const MANY: u32 = 16 * ROOMS_PER_INTERVAL;
     let memory = |rooms| {
-        GrowingShard { name_bytes: UUID_BYTES, ..GrowingShard::new(Chat::packed) }
+        GrowingShard { messages, is_global, ..GrowingShard::new(Chat::packed) }
             .with_rooms(rooms)
             .idle_memory()
     };
@@ -220,6 +282,16 @@ fn an_idle_private_room_takes_at_most_300_bytes() {
     let per_room = (memory(MANY) - memory(FEW)) / (MANY - FEW) as usize;
     println!("{per_room} bytes per room");
     assert!((100..=300).contains(&per_room), "{per_room} bytes");
+}
+
+#[test]
+fn an_idle_room_with_all_marks_and_settings_takes_at_most_300_bytes() {
+    assert_small_when_idle(Limits::dev().marks, false);
+}
+
+#[test]
+fn an_idle_global_room_takes_at_most_300_bytes() {
+    assert_small_when_idle(MEMBERS, true);
 }
 
 #[test]
@@ -239,13 +311,39 @@ fn growth_allocates_less_than_a_byte_per_slot_and_frees_no_table() {
 }
 
 #[test]
-fn h39_packing_changes_no_checkpoint() {
-    let checkpoint = |machine: fn(Limits, &Layout) -> Chat| {
-        let mut shard = GrowingShard::new(machine).with_rooms(2 * ROOMS_PER_INTERVAL);
-        shard.run_round(0..2 * ROOMS_PER_INTERVAL, 1);
-        shard.end_interval();
-        shard.chat.forest().newest().unwrap()
-    };
+fn h39_busy_rooms_leave_their_neighbors_evicted_and_no_checkpoint_shows_it() {
+    let busy = Vec::from_iter((0..ROOMS_PER_INTERVAL).step_by(BUSY_SHARE));
+    let [evicting, plain] = [Chat::packed, Chat::new].map(|machine| {
+        let mut shard = GrowingShard::new(machine).with_rooms(ROOMS_PER_INTERVAL);
+        shard.evict_all_but(&busy);
+        for _ in 0..3 {
+            shard.now_ms += HOUR_MS;
+            busy.iter().for_each(|room| shard.queue_entry(*room, 1));
+            shard.end_interval();
+        }
+        shard.chat
+    });
 
-    assert_eq!(checkpoint(Chat::packed), checkpoint(Chat::new));
+    let idle = u64::from(ROOMS_PER_INTERVAL) - busy.len() as u64;
+    assert_eq!([evicting.evicted_rows(), plain.evicted_rows()], [4 * idle, 0]);
+    assert_eq!(evicting.forest().newest(), plain.forest().newest());
+}
+
+#[test]
+fn a_shard_that_was_formatted_for_many_rooms_evicts_the_later_names() {
+    const RESIDENT: u32 = 1 << 17;
+    const ROOMS: u32 = RESIDENT + ROOMS_PER_OP;
+    let mut shard =
+        GrowingShard::new(|limits, layout| Chat::packed(Limits { rooms: 2 * RESIDENT, ..limits }, layout));
+    for room in 0..ROOMS {
+        let open = Command::RoomOpen { tenant: TenantId(1), room: &room.to_string(), user: "ada" };
+        open.encode(&mut shard.commands).unwrap();
+        if (room + 1).is_multiple_of(ROOMS_PER_OP) {
+            shard.execute();
+        }
+    }
+    assert!(shard.chat.rooms().map(|room| room.name.parse()).eq((0..ROOMS).map(Ok)));
+
+    shard.evict_all_but(&[]);
+    assert_eq!(shard.chat.evicted_rows(), u64::from(ROOMS - RESIDENT));
 }

@@ -10,6 +10,7 @@ mod content;
 mod encrypted;
 mod erased_entries;
 mod erased_reactions;
+mod eviction;
 mod exactly_once;
 mod inbox;
 mod late_writes;

@@ -6,7 +6,7 @@ pub(crate) mod disk_faults;
 mod divergence;
 mod erase;
 mod erase_backlog;
-mod grid;
+pub(crate) mod grid;
 mod intervals;
 mod key_rotation;
 pub(crate) mod offline;

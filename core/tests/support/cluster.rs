@@ -82,6 +82,8 @@ pub(crate) struct Cluster {
     pub(crate) number: u64,
     /// Called with true before and with false after each turn of a node.
     pub(crate) around_turn: fn(bool),
+    /// The constructors of the first replicas' state machines.
+    pub(crate) machines: Vec<fn(Limits, &Layout) -> Chat>,
 }
 
 /// What a power loss may keep or drop: the sector count of each unflushed and each in-flight write, in order.
@@ -171,6 +173,7 @@ impl Cluster {
             session: 0,
             number: 0,
             around_turn: |_| {},
+            machines: vec![Chat::new, Chat::packed],
         };
         for at in 0..usize::from(replicas) {
             cluster.start(at);
@@ -254,7 +257,7 @@ impl Cluster {
         let mut effects = Vec::new();
         let zone = io.disk[..SUPERBLOCK_ZONE].to_vec();
         // All replicas must reach the same state, however they keep it in memory.
-        let new_machine = if at == 1 { Chat::packed } else { Chat::new };
+        let new_machine = self.machines.get(at).copied().unwrap_or(Chat::new);
         let machine = new_machine(self.config.limits, &self.config.layout);
         let timeouts = Timeouts { scrub_cycle: SCRUB_CYCLE, ..Timeouts::default() };
         let mut seed = [at as u8 + 1 + 16 * self.formats.get(at).unwrap_or(&0); 32];

@@ -259,9 +259,7 @@ impl World<'_> {
             self.processes[place].binary = self.processes[self.host_of(place)].binary;
             let process = &self.processes[place];
             let zone = process.disk.as_ref().expect("replicas have disks").beginning(SUPERBLOCK_ZONE);
-            // Each start has its own seed, so replicas with packed and with plain rooms must write equal checkpoints.
-            let new_machine = if seed[0].is_multiple_of(2) { Chat::packed } else { Chat::new };
-            let machine = new_machine(self.groups[&process.shard].config.limits, &self.layout());
+            let machine = self.sample_machine(self.groups[&process.shard].config.limits, &seed);
             let pool = process.pool.clone();
             let sealing = process.sealing.clone().map(|sealing| sealing as Arc<dyn Sealing>);
             let mut timeouts = timeouts.clone();
@@ -281,6 +279,7 @@ impl World<'_> {
                     if let Some(budget) = &self.cache_budget {
                         replica.cache_within(budget.clone());
                     }
+                    replica.set_least_weight(self.sample_weight(&seed));
                     return (replica, effects);
                 }
                 Err(OpenError::Release(_)) => self.upgrade_binary(place),

@@ -88,6 +88,7 @@ impl Simulation {
         let mut world = World::with_cluster(drawn, cluster, recipe.dice, observer);
         world.client_observer = clients;
         world.cache_budget = crate::world::caches::sample_budget(recipe);
+        world.is_sampled = true;
         world.add_planned_views(recipe);
         world.add_applications(self, application);
         world.add_relays(recipe);

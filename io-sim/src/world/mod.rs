@@ -22,6 +22,7 @@ pub mod random;
 pub(crate) mod routing;
 pub(crate) mod setup;
 pub(crate) mod sockets;
+mod tuning;
 mod turn;
 mod upkeep;
 
@@ -164,6 +165,8 @@ pub struct World<'a> {
     pub(crate) links: Option<Links>,
     pub(crate) pacing: pacing::Pacing,
     pub(crate) cache_budget: Option<tigerchat_core::vsr::CacheBudget>,
+    /// Whether the run comes from a seed, and not from a scenario or a test.
+    pub(crate) is_sampled: bool,
     pub users: Users,
     pub(crate) connections: Connections,
     /// The random stream for faults and scheduling.
@@ -270,6 +273,7 @@ impl<'a> World<'a> {
             users: Users::sample(&drawn, seed, setup.is_some()),
             pacing: pacing::Pacing::sample(&drawn, seed),
             cache_budget: None,
+            is_sampled: false,
             crash_points: CrashPoints::default(),
             connections: Connections::new(drawn.own_lines.then(|| Random::new(seed, "connections", 0))),
             drawn,

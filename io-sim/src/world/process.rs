@@ -33,6 +33,7 @@ use crate::world::cipher::StandIn;
 use crate::world::clock::Skew;
 use crate::world::network::Place;
 use crate::world::node_clock::MachineClock;
+use crate::world::tuning::IS_IN_TURN;
 
 /// The one data file of a replica's process.
 pub const FILE: FileId = FileId(0);
@@ -255,7 +256,9 @@ impl Process {
         };
         let is_edge = matches!(self.role, Role::Edge(_));
         let events = inbox.iter_mut().filter_map(|inbound| event_of(inbound, is_edge, &mut gate));
+        IS_IN_TURN.set(true);
         node.turn(&mut io, events);
+        IS_IN_TURN.set(false);
         inbox.clear();
         self.inbox = inbox;
         self.close_codes = io.close_codes;

@@ -94,7 +94,7 @@ fn check_withheld(chat: &Chat, query: &ChangesQuery<'_>, at: &Position) -> Resul
             && tables::room_name(&chat.forest, id).starts_with(query.prefix)
             && !chat.is_foreign(id)
     };
-    let global_rooms = || tables::global_rooms(&chat.forest).map(|(id, _)| id);
+    let global_rooms = || tables::global_rooms(&chat.forest);
     if has_read_before(at, note.waited_until) && global_rooms().any(is_followed) {
         // It is no longer known which rooms were left out.
         return Err(ErrorCode::CursorExpired);
@@ -181,7 +181,7 @@ impl Pass<'_, '_> {
             }
             if !visits_all && since.time >= chat.changes.groups[(slot / GROUP) as usize] {
                 self.go_to((slot + 1).next_multiple_of(GROUP));
-            } else if !self.counts(id) || self.room(id, blocks)? {
+            } else if self.is_unchanged(id) || !self.counts(id) || self.room(id, blocks)? {
                 self.go_to(slot + 1);
             } else {
                 break;
@@ -195,6 +195,15 @@ impl Pass<'_, '_> {
         let forest = &self.chat.forest;
         let began: U64 = zerocopy::transmute!(*HorizonRow::at(forest, forest.slots(HorizonRow::TABLE) - 1));
         self.at.since.time < began
+    }
+
+    /// Whether a room has nothing for this pass. It reads no name, so that passes leave idle rooms on disk.
+    fn is_unchanged(&self, id: RoomId) -> bool {
+        let times = ChangeRow::at(&self.chat.forest, id);
+        self.at.next == 0
+            && times.created.max(times.entry) <= self.at.since.time
+            && !self.is_before_tracking()
+            && (self.chat.room_row(id).tenant != self.query.tenant || !self.is_trimmed(id))
     }
 
     fn counts(&self, id: RoomId) -> bool {

@@ -142,7 +142,7 @@ impl Chat {
     #[cold]
     pub(crate) fn awaited_peers(&self, limit: usize) -> Vec<AwaitedPeer> {
         let mut peers: Vec<AwaitedPeer> = Vec::new();
-        for (id, row) in tables::global_rooms(&self.forest) {
+        for (id, row) in tables::resident_global_rooms(&self.forest) {
             let is_awaited = |at: &usize| row.state().awaited & (1_u8 << *at) != 0 && !self.is_foreign(id);
             for at in (0..REGIONS_MAX).filter(is_awaited) {
                 let tenant = self.room_row(id).tenant;

@@ -24,11 +24,12 @@ use crate::types::TenantId;
 use crate::wire::codec::Malformed;
 
 impl Chat {
-    /// The first message that may be younger than `age_s`, or zero if no mark has expired.
+    /// The first message that may be younger than `age_s`, or zero if no mark has expired. For evicted marks it is an
+    /// upper bound.
     pub(super) fn first_since(&self, id: RoomId, age_s: u32, end: u64, clock: u32) -> u64 {
         let now = u64::from(clock);
         let mut from = end;
-        for mark in tables::marks(&self.forest, id).iter() {
+        for mark in tables::marks_or_stub(&self.forest, id).iter() {
             let until = mark.until.get();
             if until == 0 {
                 break;

@@ -46,15 +46,20 @@ impl Chat {
         peers
     }
 
+    /// Whether an attached peer has yet to confirm the head of a global room.
+    pub(in crate::chat) fn has_lagging_peer(&self, id: RoomId, row: &tables::GlobalRow) -> bool {
+        let head = self.room_row(id).head - self.base(id);
+        (0..row.roles.count()).any(|at| row.roles.is_linked(at) && row.confirmed[at].get() < head)
+    }
+
     /// Sums up the late peers of one tenant, or of all. It visits every global room.
     #[cold]
     pub(crate) fn late_peers(&self, only: Option<TenantId>) -> Vec<LatePeer> {
         let mut late: Vec<LatePeer> = Vec::new();
-        for (id, row) in tables::global_rooms(&self.forest) {
-            let tables::Room { tenant, epoch, head, .. } = self.room_row(id);
-            let lags = |at: usize| row.roles.is_linked(at) && self.base(id) + row.confirmed[at].get() < head;
+        for (id, row) in tables::resident_global_rooms(&self.forest) {
+            let tables::Room { tenant, epoch, .. } = self.room_row(id);
             if only.is_some_and(|only| only != tenant)
-                || !(0..row.roles.count()).any(lags)
+                || !self.has_lagging_peer(id, row)
                 || self.is_foreign(id)
             {
                 continue;

@@ -23,7 +23,7 @@ use crate::types::TenantId;
 use crate::wire::retention::{Policy, Retain, Retained};
 
 /// Rooms that the hand visits per command.
-const SWEEP_STEPS: u32 = 2;
+pub(super) const SWEEP_STEPS: u32 = 2;
 /// The bounds on the usual length of a slice of rooms. Only the small indexes of tests lead to the lower one.
 const SLICE_MIN: u32 = 4;
 const SLICE_MAX: u32 = 1 << 15;
@@ -62,8 +62,22 @@ impl Chat {
     /// Whether a room in these slots would have messages to cut at `time`.
     pub(super) fn has_uncut(&self, slots: Range<u32>, time: u64) -> bool {
         let clock = self.retention.clock.max(seconds(time));
-        let is_behind = |id: RoomId| self.forest.first(number(&self.forest, id)) < self.first_at(id, clock);
+        let is_behind = |id: RoomId| {
+            if tables::has_evicted_rows(&self.forest, id) {
+                // No peer holds such a room back.
+                self.may_expire(id, self.policy(id), time)
+            } else {
+                self.forest.first(number(&self.forest, id)) < self.first_at(id, clock)
+            }
+        };
         self.rooms.ids_in(slots).any(is_behind)
+    }
+
+    /// Whether these rules would cut a room at `time`, if no peer held it back. It needs no evicted row.
+    pub(super) fn may_expire(&self, id: RoomId, policy: Policy, time: u64) -> bool {
+        let clock = self.retention.clock.max(seconds(time));
+        self.first_at_most(id, policy, clock) > self.forest.first(number(&self.forest, id))
+            && !tables::has_flag(&self.forest, id, tables::IMMUTABLE)
     }
 
     pub(super) fn first_at(&self, id: RoomId, clock: u32) -> u64 {
@@ -72,8 +86,10 @@ impl Chat {
             return cut;
         }
 
-        let wanted = self.first_by_rules(id, clock);
+        let wanted = self.first_at_most(id, self.policy(id), clock);
         if wanted > cut {
+            // Only a bound beyond the cut has to be exact.
+            self.forest.require_slot(tables::RETENTION, id.0);
             cut.max(wanted.min(tables::held_from(&self.forest, id, self.rules())))
         } else {
             cut
@@ -82,7 +98,12 @@ impl Chat {
 
     /// The oldest position that a room's limits of number and age allow, or zero.
     fn first_by_rules(&self, id: RoomId, clock: u32) -> u64 {
-        let policy = self.policy(id);
+        self.forest.require_slot(tables::RETENTION, id.0);
+        self.first_at_most(id, self.policy(id), clock)
+    }
+
+    /// An upper bound of [`Self::first_by_rules`] under these rules. It is exact unless the room's marks are evicted.
+    fn first_at_most(&self, id: RoomId, policy: Policy, clock: u32) -> u64 {
         let end = self.room_row(id).head + 1;
         let by_count = policy.most().map_or(0, |most| end.saturating_sub(most.into()));
         let by_age = policy.oldest_s().map_or(0, |age| self.first_since(id, age, end, clock));
@@ -91,7 +112,12 @@ impl Chat {
 
     pub(super) fn policy(&self, id: RoomId) -> Policy {
         let tenant = self.room_row(id).tenant;
-        let above = self.retention.of_tenant(tenant).or(self.shard_policy(tenant));
+        self.policy_under(id, tenant, self.retention.of_tenant(tenant))
+    }
+
+    /// The rules that apply to a room while its tenant has the given ones.
+    pub(super) fn policy_under(&self, id: RoomId, tenant: TenantId, of_tenant: Policy) -> Policy {
+        let above = of_tenant.or(self.shard_policy(tenant));
         if self.retention.marks == 0 { above } else { tables::policy(&self.forest, id).or(above) }
     }
 

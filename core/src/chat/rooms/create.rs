@@ -33,6 +33,9 @@ pub(crate) struct NewRoom<'a> {
     pub(crate) is_encrypted: bool,
 }
 
+/// Only this many rooms have their names in the table of names, which is never evicted.
+const RESIDENT_NAMES: u32 = 1 << 17;
+
 impl Chat {
     pub(in crate::chat) fn open(&mut self, turn: Turn, subject: Subject<'_>, feed: &mut Vec<u8>) -> Done {
         let Subject { tenant, room: name, user } = subject;
@@ -258,7 +261,13 @@ impl Chat {
 
         let before = self.details(id);
         let room = Room { tenant, epoch, head: before.base.get(), chain: Digest::ZERO };
-        if before.has(tables::DELETED) || id.0 >= self.formatted.rooms {
+        let is_evictable = turn.rules.packed_rooms && self.is_extended() && id.0 >= RESIDENT_NAMES;
+        let lacks_name_slot = before.has(tables::DELETED) || id.0 >= self.formatted.rooms;
+        if is_evictable && !lacks_name_slot {
+            // The table of names must still show where the earlier names end.
+            tables::put_room(&mut self.forest, id, &room, &[]);
+        }
+        if is_evictable || lacks_name_slot {
             tables::put_nameless_room(&mut self.forest, id, &room);
             Details::at_mut(&mut self.forest, id).flags = tables::RENAMED;
             Origin::at_mut(&mut self.forest, id).name = Text::new(name);

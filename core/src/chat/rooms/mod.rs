@@ -2,6 +2,7 @@
 
 pub(super) mod create;
 mod delete;
+mod idle;
 mod reports;
 mod settings;
 

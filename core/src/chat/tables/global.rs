@@ -119,9 +119,21 @@ impl GlobalRow {
 }
 
 /// The global rooms in slot order. It skips the pages that have never had one.
-pub(crate) fn global_rooms(forest: &Forest) -> impl Iterator<Item = (RoomId, &GlobalRow)> {
+pub(crate) fn global_rooms(forest: &Forest) -> impl Iterator<Item = RoomId> {
     let slots = (forest.slots(GlobalRow::TABLE) > 0).then(|| forest.used_slots(GlobalRow::TABLE));
-    slots.into_iter().flatten().map(RoomId).filter_map(|id| Some((id, global(forest, id)?)))
+    slots.into_iter().flatten().map(RoomId).filter(|id| has_global_row(forest, *id))
+}
+
+/// The global rooms that are in memory. They include all that wait for a peer, and all that a peer lags behind.
+pub(crate) fn resident_global_rooms(forest: &Forest) -> impl Iterator<Item = (RoomId, &GlobalRow)> {
+    global_rooms(forest)
+        .filter(|id| !super::has_evicted_rows(forest, *id))
+        .map(|id| (id, GlobalRow::at(forest, id)))
+}
+
+/// Whether a room is global, without loading it. A row of zeros is never evicted.
+pub(crate) fn has_global_row(forest: &Forest, id: RoomId) -> bool {
+    forest.is_evicted(GlobalRow::TABLE, id.0) || global(forest, id).is_some()
 }
 
 pub(crate) fn global(forest: &Forest, id: RoomId) -> Option<&GlobalRow> {

@@ -12,6 +12,7 @@ mod changes;
 mod counters;
 mod cuts;
 mod global;
+mod idle;
 mod index;
 mod key_row;
 mod keys;
@@ -33,9 +34,9 @@ use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub(super) use self::{
-    annotations::*, changes::*, counters::*, cuts::RecentCuts, global::*, index::*, key_row::*, keys::*,
-    long_names::*, members::*, presence::*, quotas::*, retention::*, revocations::*, rooms::*, sizes::*,
-    stored_bytes::*, threads::*,
+    annotations::*, changes::*, counters::*, cuts::RecentCuts, global::*, idle::*, index::*, key_row::*,
+    keys::*, long_names::*, members::*, presence::*, quotas::*, retention::*, revocations::*, rooms::*,
+    sizes::*, stored_bytes::*, threads::*,
 };
 use super::ids::RoomId;
 use super::names::StoredName;
@@ -58,8 +59,10 @@ pub(crate) const PACKING: Packing = Packing {
         | 1 << Origin::TABLE
         | 1 << SettingsRow::TABLE
         | 1 << BytesRow::TABLE,
+    verbatim_tables: 1 << GlobalRow::TABLE,
     plain_pages: 1024,
     dense_rooms: DENSE_ROOMS,
+    is_inspected: None,
 };
 /// The most rooms for which an index is allocated in advance.
 const DENSE_ROOMS: u32 = 1 << 18;

@@ -111,7 +111,7 @@ pub(crate) fn put_policy(forest: &mut Forest, room: RoomId, policy: Policy) {
 
 pub(crate) fn policy(forest: &Forest, room: RoomId) -> Policy {
     let mut row = [0; RULES];
-    forest.read_slot(RETENTION, room.0, &mut row);
+    forest.read_slot_or_stub(RETENTION, room.0, &mut row);
     let word = |at: usize| u32::from_le_bytes([row[at], row[at + 1], row[at + 2], row[at + 3]]);
     Policy { messages: word(0), age_s: word(4) }
 }
@@ -139,10 +139,34 @@ impl Deref for RoomMarks {
 
 #[inline]
 pub(crate) fn marks(forest: &Forest, room: RoomId) -> RoomMarks {
+    forest.require_slot(RETENTION, room.0);
+    marks_or_stub(forest, room)
+}
+
+/// A room's marks or, if they are evicted, one mark by which all its messages are as old as the oldest.
+#[inline]
+pub(crate) fn marks_or_stub(forest: &Forest, room: RoomId) -> RoomMarks {
     let mut marks =
         RoomMarks { row: [0; ROW_MAX], len: forest.shape().tables[RETENTION].slot_bytes as usize };
-    forest.read_slot(RETENTION, room.0, &mut marks.row[..marks.len]);
+    forest.read_slot_or_stub(RETENTION, room.0, &mut marks.row[..marks.len]);
     marks
+}
+
+/// What stays of an evicted row: the rules, and the time of the oldest mark that has uncut messages.
+pub(super) fn retention_stub(forest: &Forest, room: RoomId) -> [[u8; 4]; 3] {
+    let cut = forest.first(super::number(forest, room));
+    let mut end = super::room(forest, room).head + 1;
+    let mut until = 0;
+    for mark in marks_or_stub(forest, room).iter() {
+        if mark.until == 0 || end <= cut {
+            break;
+        }
+        until = mark.until.get();
+        end = mark.from.get();
+    }
+
+    let rules = policy(forest, room);
+    [rules.messages, rules.age_s, until].map(u32::to_le_bytes)
 }
 
 pub(crate) fn newest_mark(forest: &Forest, room: RoomId) -> Mark {

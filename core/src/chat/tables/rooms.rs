@@ -5,6 +5,7 @@
 //! A shard has many rooms and most are idle, so a room's state has no copy in memory.
 
 use alloc::collections::BTreeSet;
+use core::cell::Cell;
 use core::ops::Range;
 
 use zerocopy::little_endian::{U32, U64};
@@ -16,6 +17,7 @@ use crate::prefetch::prefetch;
 use crate::shard::limits::Limits;
 use crate::shard::map::SYSTEM;
 use crate::store::forest::Forest;
+use crate::store::pages::eviction::ROOM_USED;
 use crate::store::sector::is_zero;
 use crate::types::TenantId;
 use crate::wire::chat::ROOM_NAME_MAX;
@@ -94,12 +96,30 @@ impl Rooms {
         self.count() == self.limit
     }
 
+    /// In a trial, it also requires all rows of the room, so that a fetch which looks a room up has it loaded.
     pub(crate) fn find(&self, forest: &Forest, tenant: TenantId, name: &str) -> Option<RoomId> {
-        let slot = self.index.find(self.hash(tenant, name.as_bytes()), |slot| {
+        let hash = self.hash(tenant, name.as_bytes());
+        if forest.residency().is_in_trial() && !self.require_candidates(forest, hash) {
+            return None;
+        }
+
+        let slot = self.index.find(hash, |slot| {
             let id = RoomId(slot);
             room(forest, id).tenant == tenant && room_name_bytes(forest, id) == Some(name.as_bytes())
         });
         slot.map(RoomId)
+    }
+
+    /// Requires each room with this hash, because execution may compare their names in another order.
+    #[inline(never)]
+    fn require_candidates(&self, forest: &Forest, hash: u32) -> bool {
+        let are_complete = Cell::new(true);
+        self.index.find(hash, |slot| {
+            forest.residency().set_flag(slot, ROOM_USED, true);
+            are_complete.set(super::require_room(forest, RoomId(slot)) && are_complete.get());
+            false
+        });
+        are_complete.get()
     }
 
     /// Prefetches the room's index cell and returns its hash.
@@ -212,10 +232,15 @@ fn name_ends_before(forest: &Forest, id: RoomId) -> usize {
     end.map_or(0, |end| u32::from_le_bytes(*end) as usize)
 }
 
-/// A room's name, or `None` if the row is invalid.
+/// A room's name, or `None` if the row is invalid. A room whose name is read is not idle.
 pub(crate) fn room_name_bytes(forest: &Forest, id: RoomId) -> Option<&[u8]> {
+    forest.residency().set_flag(id.0, ROOM_USED, true);
     if has_flag(forest, id, RENAMED) {
         return origin_name(forest, id);
+    }
+    // Few simulated rooms have a name that can be evicted, so the simulator treats the others alike.
+    if forest.pages().packing().evicts_eagerly() && super::has_evicted_rows(forest, id) {
+        super::require_room(forest, id);
     }
 
     let (_, name) = forest.slot(ROOMS, id.0).split_at(ROOM_HEAD);

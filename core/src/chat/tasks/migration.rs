@@ -20,7 +20,7 @@ const MOVES_MAX: u32 = 256;
 const MOVE_BYTES: u64 = 768;
 
 impl Chat {
-    pub(super) fn migrates(&self) -> bool {
+    pub(in crate::chat) fn migrates(&self) -> bool {
         self.legacy.members.len() + self.legacy.annotations.len() > 0
     }
 

@@ -67,7 +67,7 @@ impl Chat {
         }
     }
 
-    fn has_left(&self, tenant: TenantId) -> bool {
+    pub(in crate::chat) fn has_left(&self, tenant: TenantId) -> bool {
         self.holding(tenant).is_some_and(|it| it.buckets.0.is_empty())
     }
 

@@ -19,6 +19,7 @@
 
 mod backlog;
 mod erasure;
+mod eviction;
 mod growth;
 mod manifest;
 mod opening;
@@ -631,6 +632,7 @@ impl Forest {
     pub fn reads_expected(&self) -> u64 {
         self.quotas().map(|(job, quota)| job.reads(quota) as u64).sum::<u64>()
             + self.erasures_expected()
+            + self.log.reads_expected(&self.pages) as u64
             + self.row_merges_expected()
     }
 

@@ -165,7 +165,17 @@ impl Forest {
     pub fn wanted(&self) -> impl Iterator<Item = &BlockRef> {
         let erasing = self.work.as_ref().and_then(|work| work.erasing.wants());
         let rows = self.work.iter().flat_map(|work| self.rows.wanted(&work.rows));
-        self.merging().into_iter().flat_map(|(step, job)| step.wants(job)).chain(erasing).chain(rows)
+        let pages = if self.is_writing_pages() { self.log.wanted(&self.pages) } else { Vec::new() };
+        self.merging()
+            .into_iter()
+            .flat_map(|(step, job)| step.wants(job))
+            .chain(erasing)
+            .chain(rows)
+            .chain(pages)
+    }
+
+    fn is_writing_pages(&self) -> bool {
+        self.work.as_ref().is_some_and(|work| work.stage == Stage::Pages)
     }
 
     /// The blocks that the work will need soon. Giving them early avoids waiting.
@@ -188,6 +198,9 @@ impl Forest {
     /// Like [`Self::give`], but may swap the buffer for a spare one, so that compaction input is
     /// not copied.
     pub fn hand_over(&mut self, reference: &BlockRef, payload: &mut Vec<u8>) -> Result<(), Malformed> {
+        if self.is_writing_pages() {
+            return self.log.give(reference, payload, &self.pages);
+        }
         if let Some(work) = &mut self.work {
             work.erasing.supply(reference, payload);
             self.rows.give(&mut work.rows, &self.shape.grid, reference, payload)?;
@@ -236,6 +249,7 @@ impl Forest {
             },
             Stage::Merge { level } => return self.merge_step(work, level),
             Stage::Pages if self.log.is_done() => work.stage = Stage::Wipe,
+            Stage::Pages if !self.log.can_advance(&self.pages) => return Ok(Standing::Reads),
             Stage::Pages => self.log.advance(&mut self.pages, &mut self.writer)?,
             Stage::Wipe => {
                 if !self.wipe_step(work) {

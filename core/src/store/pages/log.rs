@@ -16,6 +16,10 @@ use crate::wire::codec::{Malformed, Reader};
 
 /// The block number of a page that was never written and is still all zeros.
 const NEVER: u64 = 0;
+/// It is added to the block number of a page that the current checkpoint has yet to write again.
+const OUTDATED: u64 = 1 << 63;
+/// The number of new blocks for which stored copies are read at once.
+const BLOCKS_AHEAD: usize = 2;
 
 /// The pages that share an allocation in [`BlockNumbers`].
 const CHUNK_PAGES: usize = 256;
@@ -25,7 +29,12 @@ const CHUNK_PAGES: usize = 256;
 struct BlockNumbers(Vec<Vec<u64>>);
 
 impl BlockNumbers {
+    /// The block of a page's live copy.
     fn get(&self, page: u32) -> u64 {
+        Some(self.flagged(page)).filter(|number| number & OUTDATED == 0).unwrap_or(NEVER)
+    }
+
+    fn flagged(&self, page: u32) -> u64 {
         let chunk = self.0.get(page as usize / CHUNK_PAGES);
         chunk.and_then(|chunk| chunk.get(page as usize % CHUNK_PAGES)).copied().unwrap_or(NEVER)
     }
@@ -53,6 +62,14 @@ pub struct PageLog {
     list: Vec<u32>,
     done: usize,
     drops_old_copies: bool,
+    /// The previous copies of the next pages to write, for their evicted rows.
+    carried: Vec<CarriedPage>,
+}
+
+#[derive(Debug)]
+struct CarriedPage {
+    page: u32,
+    bytes: Vec<u8>,
 }
 
 #[derive(Clone, Debug)]
@@ -92,6 +109,7 @@ impl PageLog {
             list: Vec::with_capacity(pages.len()),
             done: 0,
             drops_old_copies: false,
+            carried: Vec::new(),
         }
     }
 
@@ -156,7 +174,7 @@ impl PageLog {
     fn forget(&mut self, page: u32) {
         let number = self.block_of_page.get(page);
         if number != NEVER {
-            self.block_of_page.set(page, NEVER);
+            self.block_of_page.set(page, number | OUTDATED);
             let at = self.blocks.partition_point(|block| block.number < number);
             self.blocks[at].live -= 1;
             self.copies -= 1;
@@ -175,6 +193,71 @@ impl PageLog {
         (self.list.len() - self.done).div_ceil(self.capacity)
     }
 
+    /// The block that last stored a page. It stays in use until a later block has the page.
+    fn block_with(&self, page: u32) -> &PageBlock {
+        let number = self.block_of_page.flagged(page) & !OUTDATED;
+        let at = self.blocks.binary_search_by_key(&number, |block| block.number);
+        &self.blocks[at.expect("a page with evicted rows is in a block")]
+    }
+
+    pub(crate) fn stored_in(&self, page: u32) -> &BlockRef {
+        &self.block_with(page).reference
+    }
+
+    /// A page's bytes in the payload of [its block](Self::stored_in), which ends with the pages.
+    pub(crate) fn stored_copy<'a>(&self, page: u32, payload: &'a [u8], pages: &Pages) -> Option<&'a [u8]> {
+        let from_end = self.block_with(page).pages.iter().rev().position(|other| *other == page)?;
+        payload.rchunks_exact(pages.page_bytes()).nth(from_end)
+    }
+
+    fn carried_copy(&self, page: u32) -> &[u8] {
+        self.carried.iter().find(|copy| copy.page == page).map_or(&[], |copy| &copy.bytes)
+    }
+
+    /// The pages of the next blocks whose stored copies have yet to be [given](Self::give).
+    fn incomplete_pages(&self, pages: &Pages, blocks: usize) -> Vec<u32> {
+        let next = self.list[self.done..].iter().copied().take(blocks * self.capacity);
+        next.filter(|page| pages.needs_stored_copy(*page) && self.carried_copy(*page).is_empty()).collect()
+    }
+
+    /// Whether the next block has all its rows.
+    pub(crate) fn can_advance(&self, pages: &Pages) -> bool {
+        self.incomplete_pages(pages, 1).is_empty()
+    }
+
+    /// The blocks with the evicted rows of the next pages.
+    pub(crate) fn wanted(&self, pages: &Pages) -> Vec<&BlockRef> {
+        let mut wanted = Vec::new();
+        for page in self.incomplete_pages(pages, BLOCKS_AHEAD) {
+            if !wanted.contains(&self.stored_in(page)) {
+                wanted.push(self.stored_in(page));
+            }
+        }
+        wanted
+    }
+
+    /// An estimate of the blocks that the remaining pages will want.
+    pub(crate) fn reads_expected(&self, pages: &Pages) -> usize {
+        let incomplete = self.incomplete_pages(pages, self.left());
+        incomplete.chunk_by(|one, next| self.stored_in(*one) == self.stored_in(*next)).count()
+    }
+
+    /// Supplies a [wanted](Self::wanted) block.
+    pub(crate) fn give(
+        &mut self,
+        reference: &BlockRef,
+        payload: &[u8],
+        pages: &Pages,
+    ) -> Result<(), Malformed> {
+        for page in self.incomplete_pages(pages, BLOCKS_AHEAD) {
+            if self.stored_in(page) == reference {
+                let bytes = self.stored_copy(page, payload, pages).ok_or(Malformed)?.to_vec();
+                self.carried.push(CarriedPage { page, bytes });
+            }
+        }
+        Ok(())
+    }
+
     /// Creates the next block. Fails if the grid is full.
     pub fn advance(&mut self, pages: &mut Pages, writer: &mut Writer) -> Result<(), GridFull> {
         let end = (self.done + self.capacity).min(self.list.len());
@@ -182,8 +265,10 @@ impl PageLog {
         let reference = writer.make(Kind::Pages, |out| {
             out.extend_from_slice(&(part.len() as u32).to_le_bytes());
             part.iter().for_each(|page| out.extend_from_slice(&page.to_le_bytes()));
-            part.iter().for_each(|page| pages.write(*page, out));
+            part.iter().for_each(|page| pages.write(*page, self.carried_copy(*page), out));
         })?;
+        self.carried.retain(|copy| !part.contains(&copy.page));
+
         let number = self.next_number;
         self.next_number += 1;
         part.iter().for_each(|page| self.block_of_page.set(*page, number));

@@ -8,6 +8,7 @@
 //! pages that changed together. Blocks with few live pages are emptied by rewriting those pages,
 //! which keeps the total within about twice the size of the pages ([`PageLog`]).
 
+pub(crate) mod eviction;
 pub mod log;
 mod packed;
 mod table;
@@ -17,6 +18,7 @@ use alloc::vec::Vec;
 
 use once_cell::race::OnceBox;
 
+use self::eviction::{Residency, TableSlot};
 pub use self::log::PageLog;
 use self::table::Table;
 use crate::prefetch::prefetch;
@@ -47,19 +49,32 @@ pub(crate) struct Step {
 pub(crate) struct Packing {
     /// A bit for each of the caller's tables whose rows are packed. The forest's own table comes before them.
     pub(crate) tables: u64,
+    /// The same for the tables that omit only their rows of zeros.
+    pub(crate) verbatim_tables: u64,
     /// The pages at the start of each such table that are not packed.
     pub(crate) plain_pages: u32,
     /// The most rooms for which an index is allocated in advance.
     pub(crate) dense_rooms: u32,
+    /// Set by the simulator. It returns whether a checker is reading, which then gets copies of the evicted rows.
+    pub(crate) is_inspected: Option<fn() -> bool>,
 }
 
 impl Packing {
-    pub(super) const NONE: Self = Self { tables: 0, plain_pages: 0, dense_rooms: u32::MAX };
+    pub(super) const NONE: Self =
+        Self { tables: 0, verbatim_tables: 0, plain_pages: 0, dense_rooms: u32::MAX, is_inspected: None };
+
+    /// Whether even the rooms that are in use are evicted.
+    pub(crate) fn evicts_eagerly(self) -> bool {
+        self.is_inspected.is_some()
+    }
 
     fn plain_pages_of(self, table: usize) -> Option<u32> {
-        let bits = self.tables.checked_shr(table.checked_sub(1)? as u32)?;
-        (bits & 1 == 1).then_some(self.plain_pages)
+        has_table(self.tables | self.verbatim_tables, table).then_some(self.plain_pages)
     }
+}
+
+fn has_table(mask: u64, table: usize) -> bool {
+    table.checked_sub(1).and_then(|bit| mask.checked_shr(bit as u32)).is_some_and(|bits| bits & 1 == 1)
 }
 
 /// The most pages that a step allocates for a new table.
@@ -75,6 +90,8 @@ struct PageState {
     is_used: bool,
     /// The page has a copy, which is at `saved_at` in [`Pages::saved`].
     is_saved: bool,
+    /// That copy lacks rows that were evicted.
+    is_saved_in_part: bool,
     saved_at: u32,
 }
 
@@ -98,6 +115,7 @@ pub struct Pages {
     page_bytes: usize,
     packing: Packing,
     tables: Vec<Table>,
+    pub(super) residency: Residency,
     /// For each table, the states of its pages up to the last one in use.
     states: Vec<Vec<PageState>>,
     /// In ascending order of numbers.
@@ -130,6 +148,7 @@ impl Pages {
             page_bytes,
             packing,
             tables: Vec::new(),
+            residency: Residency::default(),
             states: Vec::new(),
             extents: Vec::new(),
             len: 0,
@@ -173,7 +192,9 @@ impl Pages {
 
     fn add_table(&mut self, shape: TableShape, first_pages: u32) {
         let table = self.tables.len();
-        let added = Table::new(shape, self.page_bytes, first_pages, self.packing.plain_pages_of(table));
+        let is_verbatim = has_table(self.packing.verbatim_tables, table);
+        let added =
+            Table::new(shape, self.page_bytes, first_pages, self.packing.plain_pages_of(table), is_verbatim);
         self.states.push(Vec::with_capacity(added.first_pages() as usize));
         self.tables.push(added);
         self.number_from(TablePage { table, page: 0 });
@@ -244,13 +265,19 @@ impl Pages {
     /// If the table or slot does not exist.
     #[must_use]
     pub fn slot(&self, table: usize, slot: u32) -> &[u8] {
-        self.tables[table].plain_slot(slot).unwrap_or_else(|| self.flat_slot(table, slot))
+        self.tables[table].plain_slot(slot).unwrap_or_else(|| self.packed_slot(table, slot))
+    }
+
+    #[inline(never)]
+    fn packed_slot(&self, table: usize, slot: u32) -> &[u8] {
+        let row = self.require(TableSlot { table, slot }).or_else(|| self.tables[table].verbatim_slot(slot));
+        row.unwrap_or_else(|| self.flat_slot(table, slot))
     }
 
     /// Fills `out` with the start of a slot, which may be packed.
     #[inline]
     pub(super) fn read(&self, table: usize, slot: u32, out: &mut [u8]) {
-        match self.tables[table].plain_slot(slot) {
+        match self.tables[table].plain_slot(slot).or_else(|| self.require(TableSlot { table, slot })) {
             Some(bytes) => out.copy_from_slice(&bytes[..out.len()]),
             None => self.tables[table].packed().read(slot, out),
         }
@@ -258,6 +285,10 @@ impl Pages {
 
     /// The bytes before the first zero of a packed slot, but at most 255. `None` if the slot is not packed.
     pub(super) fn packed_start(&self, table: usize, slot: u32) -> Option<&[u8]> {
+        if let Some(row) = self.require(TableSlot { table, slot }) {
+            return Some(packed::leading(row));
+        }
+
         let table = &self.tables[table];
         table.is_packed(table.page_of(slot)).then(|| table.packed().leading(slot))
     }
@@ -308,6 +339,7 @@ impl Pages {
         if state.is_captured {
             state.saved_at = self.save(at);
             state.is_saved = true;
+            state.is_saved_in_part = self.tables[at.table].has_evicted(at.page);
         }
 
         *self.state_mut(at) = PageState { is_dirty: true, is_used: true, ..state };
@@ -322,7 +354,7 @@ impl Pages {
         } else {
             let mut buffer = self.buffers.pop_if(|_| at.page < table.first_pages()).unwrap_or_default();
             buffer.clear();
-            table.encode_page(at.page, &mut buffer);
+            table.encode_page(at.page, &[], &mut buffer);
             buffer
         };
 
@@ -336,6 +368,8 @@ impl Pages {
 
     /// Replaces `out` with the dirty pages in ascending order, and marks them clean.
     pub(super) fn take_dirty(&mut self, out: &mut Vec<u32>) {
+        self.tables.iter_mut().for_each(|table| table.packed_mut().end_interval());
+
         out.clear();
         out.append(&mut self.dirty);
         out.sort_unstable();
@@ -351,8 +385,10 @@ impl Pages {
         state.is_captured = true;
     }
 
-    /// Appends the contents that a page had when it was captured.
-    pub(super) fn write(&mut self, page: u32, out: &mut Vec<u8>) {
+    /// Appends the contents that a page had when it was captured. `stored` is its previous copy, if it needs that.
+    pub(super) fn write(&mut self, page: u32, stored: &[u8], out: &mut Vec<u8>) {
+        assert!(!stored.is_empty() || !self.needs_stored_copy(page), "evicted rows are carried over");
+
         let at = self.locate(page);
         let state = *self.state_mut(at);
         assert!(state.is_captured, "a page is written once for a checkpoint");
@@ -360,13 +396,13 @@ impl Pages {
 
         let table = &self.tables[at.table];
         if !state.is_saved {
-            return table.encode_page(at.page, out);
+            return table.encode_page(at.page, stored, out);
         }
 
         let copy = core::mem::take(&mut self.saved[state.saved_at as usize]);
         self.spare.push(state.saved_at);
         if table.is_packed(at.page) {
-            return table.encode_packed(&copy, out);
+            return table.encode_packed(&copy, stored, out);
         }
 
         out.extend_from_slice(&copy);
@@ -386,8 +422,14 @@ impl Pages {
     /// Appends all pages, table by table.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.reserve(self.len() * self.page_bytes);
-        for table in &self.tables {
-            (0..table.pages()).for_each(|page| table.encode_page(page, out));
+        for (index, table) in self.tables.iter().enumerate() {
+            for page in 0..table.pages() {
+                let start = out.len();
+                table.encode_page(page, &[], out);
+                if self.residency.evicted() > 0 {
+                    self.fill_inspected(TablePage { table: index, page }, &mut out[start..]);
+                }
+            }
         }
     }
 

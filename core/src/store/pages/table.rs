@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::TableShape;
-use super::packed::{PackedRows, unpack_copy};
+use super::packed::PackedRows;
 use crate::store::sector::is_zero;
 
 #[derive(Debug)]
@@ -26,6 +26,8 @@ pub(super) struct Table {
     /// The slots of the pages from this one on are in `packed`.
     plain_pages: u32,
     packed: PackedRows,
+    /// By slot, the evicted rows for the simulator's checkers. A server keeps none.
+    pub(super) inspected: Vec<Vec<u8>>,
 }
 
 impl Table {
@@ -35,11 +37,12 @@ impl Table {
         page_bytes: usize,
         first_pages: u32,
         plain_pages: Option<u32>,
+        is_verbatim: bool,
     ) -> Self {
         let slots_per_page = page_bytes as u32 / shape.slot_bytes;
         assert!(slots_per_page > 0, "a page holds a slot");
 
-        let packed = PackedRows::new(plain_pages.map_or(0, |_| shape.slot_bytes as usize));
+        let packed = PackedRows::new(plain_pages.map_or(0, |_| shape.slot_bytes as usize), is_verbatim);
         let plain_pages = plain_pages.unwrap_or(u32::MAX);
         let first_pages = first_pages.min(plain_pages).min(shape.pages(page_bytes));
         Self {
@@ -52,6 +55,7 @@ impl Table {
             zero_slot: vec![0; shape.slot_bytes as usize],
             plain_pages,
             packed,
+            inspected: Vec::new(),
         }
     }
 
@@ -87,6 +91,19 @@ impl Table {
 
     pub(super) fn packed(&self) -> &PackedRows {
         &self.packed
+    }
+
+    pub(super) fn packed_mut(&mut self) -> &mut PackedRows {
+        &mut self.packed
+    }
+
+    pub(super) fn has_evicted(&self, page: u32) -> bool {
+        self.is_packed(page) && self.slots_of(page).any(|slot| self.packed.is_evicted(slot))
+    }
+
+    /// A packed slot's bytes, if the table is verbatim.
+    pub(super) fn verbatim_slot(&self, slot: u32) -> Option<&[u8]> {
+        self.packed.verbatim(slot).map(|row| if row.is_empty() { &self.zero_slot } else { row })
     }
 
     /// All pages, if they are in one allocation.
@@ -138,17 +155,22 @@ impl Table {
         &mut self.added[at]
     }
 
-    /// Appends a page as checkpoints store it.
-    pub(super) fn encode_page(&self, page: u32, out: &mut Vec<u8>) {
+    /// Appends a page as checkpoints store it. Evicted rows come from `stored`, which may be empty if there are none.
+    pub(super) fn encode_page(&self, page: u32, stored: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
         if !self.is_packed(page) {
             out.extend_from_slice(self.plain_page(page));
             return out.resize(start + self.page_bytes, 0);
         }
 
+        out.extend_from_slice(stored);
         out.resize(start + self.page_bytes, 0);
         let rows = out[start..].chunks_exact_mut(self.shape.slot_bytes as usize);
-        self.slots_of(page).zip(rows).for_each(|(slot, row)| self.packed.read(slot, row));
+        for (slot, row) in self.slots_of(page).zip(rows) {
+            if !self.packed.is_evicted(slot) {
+                self.packed.read(slot, row);
+            }
+        }
     }
 
     /// A copy of a packed page, which is packed too.
@@ -157,17 +179,18 @@ impl Table {
     }
 
     /// Like [`Self::encode_page`], for a result of [`Self::copy_packed`].
-    pub(super) fn encode_packed(&self, copy: &[u8], out: &mut Vec<u8>) {
+    pub(super) fn encode_packed(&self, copy: &[u8], stored: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
+        out.extend_from_slice(stored);
         out.resize(start + self.page_bytes, 0);
-        unpack_copy(copy, self.shape.slot_bytes as usize, &mut out[start..]);
+        self.packed.unpack_copy(copy, &mut out[start..]);
     }
 
     /// Replaces a page with one from a checkpoint.
     pub(super) fn load_page(&mut self, page: u32, bytes: &[u8]) {
         if self.is_packed(page) {
             let rows = bytes.chunks_exact(self.shape.slot_bytes as usize);
-            self.slots_of(page).zip(rows).for_each(|(slot, row)| self.packed.open(slot).copy_from_slice(row));
+            self.slots_of(page).zip(rows).for_each(|(slot, row)| self.packed.load(slot, row));
         } else if !(is_zero(bytes) && is_zero(self.plain_page(page))) {
             // The pages of a table that has been emptied take no memory.
             self.plain_page_mut(page).copy_from_slice(bytes);

@@ -16,12 +16,14 @@
 use alloc::vec::Vec;
 
 use super::caches::{CacheBudget, Caches};
+use super::found::Found;
 use super::sector_reads::SectorRead;
 use super::state_transfer::Sync;
 use super::verified_blocks::VerifiedBlocks;
 use crate::io::{DiskOp, Effects};
-use crate::machine::Machine;
+use crate::machine::{Machine, Unanswered};
 use crate::pool::SharedBuffer;
+use crate::store::forest::Forest;
 use crate::store::grid::block::{self, BLOCK_REF, BlockRef};
 use crate::store::layout::Layout;
 use crate::store::sector::Zone;
@@ -162,6 +164,26 @@ impl Blocks {
             payload.clear();
             self.spare.push(payload);
         }
+    }
+
+    /// Loads the evicted rows that a trial lacked, and replaces `wants` with the blocks that are still missing. A reader
+    /// may need any number of rows, so it gives up its `own` blocks whenever some were loaded.
+    #[cold]
+    pub(in crate::vsr) fn load_absent_rows(
+        &mut self,
+        forest: &mut Forest,
+        own: &mut Vec<(BlockRef, Vec<u8>)>,
+        wants: &mut Vec<BlockRef>,
+    ) -> Result<(), Unanswered> {
+        wants.clear();
+        let loads = forest.residency().loads();
+        let mut found = Found { own, forest: None, caches: &mut self.caches, wants, sectors: None };
+        let result = forest.load_absent_rows(&mut found);
+
+        if forest.residency().loads() > loads {
+            own.drain(..).for_each(|(_, payload)| self.recycle(payload));
+        }
+        Ok(result?)
     }
 
     /// Abandons peer requests and write retries. Reads in flight still complete.

@@ -39,6 +39,7 @@ use super::diagnostics::marks::Mark;
 use super::disk_token::Waits;
 use super::maintenance::backfill::Backfill;
 use super::maintenance::discard::Discarding;
+use super::maintenance::eviction::EvictionSweep;
 use super::maintenance::key_rotation::{Part, may_write};
 use super::maintenance::purge::Purging;
 use super::maintenance::reclaim::Freeing;
@@ -69,8 +70,11 @@ pub(super) struct Checkpointing {
     pace: Pace,
     /// The loop's disk budget is used up, so a quiet replica does no more than its entries have paid for.
     lacks_budget: bool,
+    /// See [`Replica::set_least_weight`].
+    least_weight: u8,
     pub(super) freeing: Freeing,
     pub(super) backfill: Backfill,
+    pub(super) eviction: EvictionSweep,
     pub(super) purging: Purging,
     pub(super) wiping: Wiping,
     pub(super) discarding: Discarding,
@@ -145,7 +149,16 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn next_weight(&self) -> u8 {
         // While a checkpoint is due, the rows are still those of the interval that has ended.
         let row_memory = if self.checkpointing.due { 0 } else { self.machine.forest().rows.active_memory() };
-        self.checkpointing.interval.next_weight(row_memory, &self.config.layout)
+        self.checkpointing
+            .interval
+            .next_weight(row_memory, &self.config.layout)
+            .max(self.checkpointing.least_weight)
+    }
+
+    /// Gives this replica's entries at least this weight, as if they wrote many rows. For the simulator.
+    #[doc(hidden)]
+    pub fn set_least_weight(&mut self, weight: u8) {
+        self.checkpointing.least_weight = weight;
     }
 
     /// Starts a due checkpoint, unless the previous one is still in progress. Returns whether execution may

@@ -26,6 +26,7 @@ use self::state::WaitingQuery;
 use crate::errors::ErrorCode;
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::{Machine, Unanswered};
+use crate::pool::Draft;
 use crate::store::grid::block::BlockRef;
 use crate::types::{EdgeId, ReplicaId};
 use crate::vsr::checkpoint::block_io::Purpose;
@@ -167,7 +168,7 @@ impl<M: Machine> Replica<M> {
         }
         let mut wants = Vec::new();
         let mut sectors = QuerySectors::default();
-        match self.try_answer(edge, query, &[], &mut wants, &mut sectors, effects) {
+        match self.try_answer(edge, query, &mut Vec::new(), &mut wants, &mut sectors, effects) {
             Ok(()) => {}
             Err(Unanswered::Malformed) => effects.push(Effect::Stop(Fatal::CheckpointLost)),
             Err(Unanswered::Needs(_)) if !self.reads.can_hold(query) => self.ignore(Ignored::NoRoom),
@@ -197,7 +198,7 @@ impl<M: Machine> Replica<M> {
         &mut self,
         edge: EdgeId,
         query: &Frame,
-        own: &[(BlockRef, Vec<u8>)],
+        own: &mut Vec<(BlockRef, Vec<u8>)>,
         wants: &mut Vec<BlockRef>,
         sectors: &mut QuerySectors,
         effects: &mut Effects,
@@ -215,19 +216,7 @@ impl<M: Machine> Replica<M> {
             self.mark(Mark::ReadBehind);
         } else {
             self.pass_history_id();
-            let mut found = Found {
-                own,
-                forest: Some(self.machine.forest()),
-                caches: &mut self.blocks.caches,
-                wants,
-                sectors: Some(sectors),
-            };
-            if let Err(why) = self.machine.query(query.body(), &mut found, &mut draft) {
-                if let Unanswered::Needs(reference) = why {
-                    found.stopped_at(&reference);
-                }
-                return Err(why);
-            }
+            self.run_query(query.body(), own, wants, sectors, &mut draft)?;
         }
         if let Some(signed) = self.attest(query.body(), draft.bytes()) {
             draft.resize(0);
@@ -240,6 +229,38 @@ impl<M: Machine> Replica<M> {
         answer.payload = Some(self.pool.shrink(draft).seal());
         self.send_back(edge, Some(query), answer, effects);
         Ok(())
+    }
+
+    /// Runs a query until it has read no evicted row.
+    fn run_query(
+        &mut self,
+        query: &[u8],
+        own: &mut Vec<(BlockRef, Vec<u8>)>,
+        wants: &mut Vec<BlockRef>,
+        sectors: &mut QuerySectors,
+        answer: &mut Draft,
+    ) -> Result<(), Unanswered> {
+        loop {
+            self.machine.forest_mut().residency_mut().begin_trial();
+            let mut found = Found {
+                own,
+                forest: Some(self.machine.forest()),
+                caches: &mut self.blocks.caches,
+                wants,
+                sectors: Some(sectors),
+            };
+            let result = self.machine.query(query, &mut found, answer);
+            if let Err(Unanswered::Needs(reference)) = result {
+                found.stopped_at(&reference);
+            }
+            if self.machine.forest_mut().residency_mut().end_trial() {
+                return result;
+            }
+
+            answer.resize(0);
+            sectors.wants.clear();
+            self.blocks.load_absent_rows(self.machine.forest_mut(), own, wants)?;
+        }
     }
 
     /// Advances the first reads that wait for blocks. If the state is lost they are dropped, and

@@ -38,6 +38,14 @@ fn slice_of(order: u64) -> Range<u32> {
     (bounds as u32 & SLOT_MAX)..(bounds >> SLOT_BITS) as u32
 }
 
+/// The room slots in which an order cuts expired messages.
+pub(in crate::vsr) fn expiry_of(order: u64) -> Option<Range<u32>> {
+    if matches!(order, EXPIRE | PURGE) {
+        return Some(0..u32::MAX);
+    }
+    matches!(order as u8, EXPIRE_SLICE | PURGE_SLICE).then(|| slice_of(order))
+}
+
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Purging {
     /// Since when this replica has seen the need for a purge while none was running.
@@ -160,8 +168,8 @@ impl<M: Machine> Replica<M> {
         self.execute_edge_limit(order);
         if matches!(order, EXPIRE | PURGE) {
             self.machine.expire();
-        } else if matches!(order as u8, EXPIRE_SLICE | PURGE_SLICE) {
-            self.machine.expire_in(slice_of(order));
+        } else if let Some(slots) = expiry_of(order) {
+            self.machine.expire_in(slots);
         }
 
         if order == PURGE || order as u8 == PURGE_SLICE {

@@ -178,6 +178,8 @@ fn capacity(out: &mut Snapshot, shard: Label<'_>, replica: &Replica<Chat>) {
     let help = "The most that they can take. Messages are refused from about three quarters of it.";
     out.add("storage_limit_bytes", help, labels, usage.blocks_max * block);
     out.add("erasures_pending", "Erased entries that are still in history.", labels, chat.pending_erasures());
+    out.add("evicted_rows", "Table rows of idle rooms that are only on disk.", labels, chat.evicted_rows());
+    out.add("reloaded_rows_total", "Evicted rows that were needed again.", labels, chat.reloaded_rows());
     out.add("missed_rows_total", "Reads of rows that a bug left unfetched.", labels, chat.missed_rows());
     out.add(
         "unindexed_rooms",
