@@ -83,6 +83,7 @@ var reservedMethods = setOf(
 	"connect",
 	"refresh",
 	"subscribe",
+	"attention",
 	"unsubscribe",
 )
 
@@ -104,6 +105,8 @@ var replicaReadMethods = setOf(
 // featureOf returns the feature that a server lists if it has the method, or "".
 func featureOf(method string) string {
 	switch method {
+	case "attention":
+		return FeatureAttention
 	case "forward", "attachment_remove", "reactions":
 		return FeatureContent
 	case "changes":

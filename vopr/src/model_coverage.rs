@@ -19,7 +19,7 @@ const SELDOM_FROM: usize = 30_000;
 /// The swarm size from which each kind of state must have been audited after an operation.
 const AUDITED_FROM: usize = 10_000;
 /// `line` is an event in the line protocol.
-const PUSHES: [&str; 12] = [
+const PUSHES: [&str; 13] = [
     "event",
     "line",
     "live",
@@ -30,6 +30,7 @@ const PUSHES: [&str; 12] = [
     "room_changed",
     "going_away",
     "marker",
+    "thread_read",
     "summary",
     "blocks_changed",
 ];

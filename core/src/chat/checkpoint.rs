@@ -247,7 +247,7 @@ fn room_of_row(chat: &Chat, id: RoomId) -> Result<RoomId, Malformed> {
 fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
     for (id, details) in Details::copies(&chat.forest) {
         require(chat.rooms.has_slot(id) && (chat.has_rows() || details.flags < tables::HAS_MEMBER_ROWS))?;
-        RoomKind::from_code(details.kind & !tables::ENCRYPTED)?;
+        RoomKind::from_code(details.created_kind() & !tables::ENCRYPTED)?;
         require(chat.has_rows() || !(details.is_encrypted() || details.has_texts_on_disk()))?;
         let head = chat.room_row(id).head;
         let base = details.base.get();

@@ -65,12 +65,13 @@ impl Chat {
         let reserve_use = if is_short { self.open_reserve(&mut turn, action) } else { None };
         let finding = || guard.map_or(Finding::Nothing, |guard| guard.finding);
         let key = || guard?.key.map(|key| entryless(action, key));
+        let start = feed.len();
         let done = match *action {
             Action::Plain(Command::RoomOpen { .. }) => self.open(turn, action.subject(), feed),
             Action::Plain(Command::Publish(ref publish)) => self.publish(turn, publish, guard, feed),
             Action::Plain(Command::Erase(ref erase)) => self.erase(turn, erase, Role::None, finding(), feed),
             Action::Plain(Command::Retain(ref retain)) => self.set_retention(turn, retain),
-            Action::Plain(Command::Enter { .. }) => self.enter_room(turn, action.subject(), feed),
+            Action::Plain(Command::Enter { .. }) => self.enter_room(turn, action.subject(), guard, feed),
             Action::Plain(Command::Leave { .. }) => self.leave_room(turn, action.subject(), feed),
             Action::Moderate(ref erase) => self.erase(turn, erase, Role::Moderator, finding(), feed),
             _ if !self.is_extended() => Err(turn.refused(ErrorCode::UpgradePending)),
@@ -93,8 +94,11 @@ impl Chat {
                 .inspect(|it| self.remember_final(turn, key(), it.time)),
         };
 
-        if let Ok(Outcome { duplicate: false, seq, .. }) = done {
-            mentions.inspect(|list| self.put_mentions(turn, action, Seq(seq), list, feed));
+        if let Ok(Outcome { duplicate: false, .. }) = done {
+            let is_edit = matches!(action, Action::Entry(_, Change::Edit { .. } | Change::RemoveFile(_)));
+            if is_edit || mentions.is_some() || guard.is_some_and(|it| it.mentions_room) {
+                self.apply_mentions(turn, action, guard, start, feed);
+            }
             reserve_use.inspect(|reserve_use| self.charge_reserve(action, *reserve_use));
             self.advance_retention(turn.now);
             if turn.terms.is_some() && !self.stored.are_counted() && !self.has_missed() {

@@ -120,7 +120,7 @@ impl Chat {
         message.chain = chain::link(room.chain, &message, &body);
         if message.parent > 0 && message.kind == KIND_MESSAGE {
             let parent = self.entry_at(id, Seq(message.parent));
-            message.thread.seq = self.add_reply(parent, Position(position), turn.time);
+            message.thread.seq = self.add_reply(parent, Position(position), publish.user, turn.time);
         }
 
         tables::put_head(&mut self.forest, id, position, &message.chain);

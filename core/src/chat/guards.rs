@@ -12,7 +12,8 @@ use crate::wire::rooms::{Action, Finding, Guard};
 impl Chat {
     /// The outcome of a command that its guard keeps from being executed.
     pub(super) fn check_guard(&self, turn: Turn, action: &Action<'_>, guard: &Guard<'_>) -> Option<Done> {
-        if !turn.rules.guards || !self.is_extended() {
+        let lacks_attention = (guard.mentions_room || guard.is_background) && !turn.rules.attention;
+        if !turn.rules.guards || lacks_attention || !self.is_extended() {
             return Some(Err(turn.refused(ErrorCode::UpgradePending)));
         }
 

@@ -8,6 +8,7 @@
 mod access;
 mod answer;
 mod attachments;
+mod attention;
 mod buckets;
 mod capacity;
 pub mod chain;

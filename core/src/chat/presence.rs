@@ -9,12 +9,26 @@ use super::{Chat, Done, NEVER_FULL, StoredName, Turn};
 use crate::errors::ErrorCode;
 use crate::machine::PutAnswer;
 use crate::store::forest::Forest;
+use crate::types::TenantId;
 use crate::wire::chat::{Outcome, RoomEvent};
 use crate::wire::presence::PresenceQuery;
-use crate::wire::rooms::Subject;
+use crate::wire::rooms::{Guard, Subject};
 
 impl Chat {
-    pub(super) fn enter_room(&mut self, turn: Turn, subject: Subject<'_>, feed: &mut Vec<u8>) -> Done {
+    /// Whether a user is present in a room, and not only in the background.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sees(&self, tenant: TenantId, room: &str, user: &str) -> bool {
+        self.rooms.find(&self.forest, tenant, room).is_some_and(|id| self.presence.sees(id, user))
+    }
+
+    pub(super) fn enter_room(
+        &mut self,
+        turn: Turn,
+        subject: Subject<'_>,
+        guard: Option<&Guard<'_>>,
+        feed: &mut Vec<u8>,
+    ) -> Done {
         let id = self.checked_room(turn, subject)?;
         let Subject { tenant, user, .. } = subject;
         self.reader(id, user, false).map_err(|error| turn.refused(error))?;
@@ -39,6 +53,11 @@ impl Chat {
                 self.long_names.acquire(&mut self.forest, user);
                 announce(&mut self.quotas, subject, true, feed);
             }
+        }
+
+        if turn.rules.attention {
+            let is_background = guard.is_some_and(|it| it.is_background);
+            self.presence.set_background(&mut self.forest, id, user, turn.session, is_background);
         }
         Ok(outcome)
     }

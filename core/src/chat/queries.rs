@@ -2,6 +2,7 @@
 
 use super::answer::page_counts::PageCounts;
 use super::answer::{EPOCH_AT, Page, begin, refuse};
+use super::attention::marked_pages::Viewer;
 use super::global::ExportQuery;
 use super::history::budget::BLOCKS_MAX;
 use super::history::pages::{self, Counted, Paging};
@@ -21,6 +22,7 @@ use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::attachments::AttachmentQuery;
+use crate::wire::attention::PageOptions;
 use crate::wire::changes::ChangesQuery;
 use crate::wire::chat::Query;
 use crate::wire::codec::Malformed;
@@ -60,6 +62,7 @@ fn dispatch(
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
     let (asker, query) = Asker::split(query);
+    let (options, query) = PageOptions::split(query);
     match RoomQuery::decode(query) {
         // The replica replaces the page with its signature.
         Ok(RoomQuery::Receipt { tenant, room, seq }) => {
@@ -109,25 +112,71 @@ fn dispatch(
         return Ok(());
     };
 
-    let Some(Access { id, row }) = access(chat, asker, tenant, room, blocks, answer)? else { return Ok(()) };
+    let Some(access @ Access { id, .. }) = access(chat, asker, tenant, room, blocks, answer)? else {
+        return Ok(());
+    };
     if shows_text(query, asker) && refuses_text(chat, asker, id, answer) {
         return Ok(());
     }
 
-    let marker_counts = row.and_then(|row| PageCounts::new(chat, id, &row));
-    let paging = Paging { blocks_max: BLOCKS_MAX, counted: Counted::Entries, order, marker_counts };
-    match (query, asker) {
-        (Some(Query::History { from, limit, .. }), _) => {
-            return history::from_sequence(chat, id, from, limit, marker_counts, blocks, answer);
+    match query {
+        Some(Query::Retention { tenant, .. }) => retention(chat, tenant, Some(id), answer),
+        Some(Query::Presence { .. }) | None => presence::list(chat, id, presence_page.as_ref(), answer),
+        Some(query) => {
+            let request = EntriesQuery { asker: asker.unwrap_or_default(), query, order, options };
+            return entries(chat, &access, &request, blocks, answer);
         }
-        (Some(Query::Page(page)), Some(Asker { user, wants_annotations: true, .. })) => {
-            return chat.annotated_page(id, user, paging, &page, blocks, answer);
-        }
-        (Some(Query::Page(page)), _) => return pages::answer(chat, id, paging, &page, blocks, answer),
-        (Some(Query::Retention { tenant, .. }), _) => retention(chat, tenant, Some(id), answer),
-        (Some(Query::Presence { .. }) | None, _) => presence::list(chat, id, presence_page.as_ref(), answer),
     }
     Ok(())
+}
+
+/// A query for a room's entries, with its prefixes.
+struct EntriesQuery<'a> {
+    asker: Asker<'a>,
+    query: Query<'a>,
+    order: Order,
+    options: PageOptions,
+}
+
+fn entries(
+    chat: &Chat,
+    &Access { id, row }: &Access,
+    &EntriesQuery { asker, query, order, options }: &EntriesQuery<'_>,
+    blocks: &mut dyn Blocks,
+    answer: &mut dyn PutAnswer,
+) -> Result<(), Unanswered> {
+    let Asker { user, wants_annotations, .. } = asker;
+    let member = row.filter(|row| row.role().is_member());
+    let mut viewer = Viewer { id, user, member, is_current: wants_annotations, read: None };
+    if let Query::Page(page) = query
+        && options.is_around_unread
+    {
+        viewer.read = viewer.marker(chat, page.thread, blocks)?;
+    }
+
+    let counted = match wants_annotations {
+        true if options.omits_replies => Counted::Roots,
+        true => Counted::Messages,
+        false => Counted::Entries,
+    };
+    let marker_counts = row.and_then(|row| PageCounts::new(chat, id, &row));
+    let paging = Paging { blocks_max: BLOCKS_MAX, counted, order, marker_counts, read: viewer.read };
+    let write = |blocks: &mut dyn Blocks, answer: &mut dyn PutAnswer| match query {
+        Query::History { from, limit, .. } => {
+            history::from_sequence(chat, id, from, limit, marker_counts, blocks, answer)
+        }
+        Query::Page(page) if wants_annotations => {
+            chat.annotated_page(id, user, paging, &page, blocks, answer)
+        }
+        Query::Page(page) => pages::answer(chat, id, paging, &page, blocks, answer),
+        Query::Presence { .. } | Query::Retention { .. } => unreachable!("they have no entries"),
+    };
+
+    if shows_text(Some(query), Some(asker)) {
+        viewer.answer(chat, blocks, answer, &write)
+    } else {
+        write(blocks, answer)
+    }
 }
 
 fn room_of(query: Query<'_>) -> (TenantId, &str) {

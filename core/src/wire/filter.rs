@@ -2,6 +2,7 @@
 //!
 //! Invariant: a filter may pass events that nobody needs, but never drops one whose key it has.
 
+use super::attention::LABEL;
 use super::codec::Reader;
 use super::people::PERSON;
 use super::rooms::event::{DELETED, MEMBER, REVOKED};
@@ -94,7 +95,7 @@ fn keys_of(event: &[u8]) -> Option<[FilterKey; 4]> {
         DELETED | REVOKED => None,
         PERSON => {
             let user = fields.short().ok().filter(|user| !user.is_empty())?;
-            Some([FilterKey::of(2, tenant, user); 4])
+            Some([if user == LABEL.as_bytes() { room } else { FilterKey::of(2, tenant, user) }; 4])
         }
         MEMBER => Some([room, all, FilterKey::of(2, tenant, fields.short().ok()?), FilterKey::MEMBERS]),
         _ => Some([room, all, room, all]),

@@ -4,6 +4,7 @@
 //! Layouts are in `docs/reference/wire-format.md` and `docs/reference/chat-format.md`.
 
 pub(crate) mod attachments;
+pub(crate) mod attention;
 pub(crate) mod changes;
 pub mod chat;
 pub mod codec;

@@ -94,6 +94,8 @@ pub(crate) struct Rules {
     pub(crate) global_guarantees: bool,
     /// The shard resolves a read marker that has no counts.
     pub(crate) resolves_markers: bool,
+    /// Threads have markers, rooms have levels of notification and can be mentioned, and presence can be in the background.
+    pub(crate) attention: bool,
     /// An entry may raise the limit on edges.
     pub(crate) raises_edge_limit: bool,
     /// The shard records its store of attachments, lists them, and can postpone their removal.
@@ -171,6 +173,7 @@ impl Rules {
             refuses_missed_rows: release >= 4,
             global_guarantees: release >= 4,
             resolves_markers: release >= 4,
+            attention: release >= 4,
             raises_edge_limit: release >= 4,
             recorded_stores: release >= 4,
             content: release >= 4,

@@ -325,6 +325,9 @@ pub struct PublishRequest {
     /// Up to 10 ids from `Upload`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub attachments: Vec<String>,
+    /// Mentions everyone in the room. It needs a moderator, an owner or a server token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mention_room: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -444,6 +447,12 @@ pub struct HistoryRequest {
     /// In the merged order, the entries after this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<u64>,
+    /// False lists only messages without a parent, and implies `current`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replies: Option<bool>,
+    /// The page is around the caller's read marker, which is that of the thread if one is given.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub around_unread: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -457,6 +466,9 @@ pub struct ReadRequest {
     /// The epoch that the room must have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
+    /// Moves only the marker of the thread with this parent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub thread: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -545,6 +557,9 @@ pub struct SubscribeRequest {
     /// With `since` and counts, the `counted` that the previous subscription has reached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub counted: Option<u64>,
+    /// The user does not see the room, so webhooks still name them in `offline`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub background: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -567,6 +582,15 @@ pub struct Position {
 #[cfg(test)]
 pub struct UnsubscribeRequest {
     pub room: String,
+}
+
+/// Changes `background` of a running subscription.
+#[derive(Clone, Debug, Default, serde::Serialize)]
+#[non_exhaustive]
+pub struct AttentionRequest {
+    pub room: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub background: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -654,6 +678,9 @@ pub struct InboxSetRequest {
     /// The epoch that the room must have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
+    /// `all`, `mentions` or `none`, which is the same as `silenced`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub notify: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -715,7 +742,6 @@ pub struct UserDeletionRequest {
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-#[cfg(test)]
 pub struct Empty {
 }
 
@@ -949,6 +975,11 @@ pub struct RoomDetails {
     pub basis: Option<u64>,
     #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
     pub first_joined: Option<u64>,
+    /// `mentions` or `none`. Absent if the room notifies of all messages.
+    pub notify: Option<String>,
+    /// The first unread message that mentions the user.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
+    pub first_mention: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]
@@ -1043,6 +1074,11 @@ pub struct InboxRoom {
     pub hidden: Option<bool>,
     pub silenced: Option<bool>,
     pub encrypted: Option<bool>,
+    /// `mentions` or `none`. Absent if the room notifies of all messages.
+    pub notify: Option<String>,
+    /// The first unread message that mentions the user.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
+    pub first_mention: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]
@@ -1059,6 +1095,9 @@ pub struct ReadMarker {
     pub shard: u32,
     /// Its place among the commands of the op.
     pub index: u32,
+    /// The parent, if `seq` and `unread` are those of a thread.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
+    pub thread: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]
@@ -1101,6 +1140,9 @@ pub struct Page {
     /// With `current`, the time of the entry at `to`.
     #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
     pub to_time: Option<u64>,
+    /// With `around_unread`, the member's marker.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
+    pub read: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]
@@ -1278,6 +1320,7 @@ pub struct Push {
     pub marker: Option<Marker>,
     pub blocks_changed: Option<Empty>,
     pub summary: Option<Summary>,
+    pub thread_read: Option<ThreadRead>,
 }
 
 /// An entry of a room.
@@ -1320,6 +1363,10 @@ pub struct Event {
     pub reactions: Vec<Reaction>,
     /// Only in a global room.
     pub origin: Option<Origin>,
+    /// The message, or the message that this entry edits, mentions the reader.
+    pub mentioned: Option<bool>,
+    /// In a current page, the replies that the reader has not read. At most 100.
+    pub unread_replies: Option<u32>,
 }
 
 /// The latest edit of a message.
@@ -1462,6 +1509,11 @@ pub struct RoomChange {
     pub mentions: Option<u32>,
     pub hidden: Option<bool>,
     pub silenced: Option<bool>,
+    /// `mentions` or `none`. Absent if the room notifies of all messages.
+    pub notify: Option<String>,
+    /// The first unread message that mentions the user.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
+    pub first_mention: Option<u64>,
 }
 
 /// Another member's read marker.
@@ -1473,6 +1525,19 @@ pub struct Marker {
     pub user: String,
     #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
     pub seq: u64,
+}
+
+/// The user's own marker in a thread has moved.
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[cfg(test)]
+pub struct ThreadRead {
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
+    pub thread: u64,
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
+    pub seq: u64,
+    pub unread: u32,
 }
 
 /// Reconnect after the delay plus a random part of the jitter.

@@ -76,6 +76,7 @@ macro_rules! features {
 }
 
 features! {
+    Attention    "attention"
     Content      "content"
     // The features above need shard release 4.
     Conditions   "conditions"
@@ -155,7 +156,7 @@ methods! {
     // method       name              scope      access        feature       facts
     //  fields
     Publish         publish           Room       Write         ()            (Keyed Queued Conditional)
-        [room key body parent expect_seq epoch idempotency_key mentions basis attachments]
+        [room key body parent expect_seq epoch idempotency_key mentions basis attachments mention_room]
     Connect         connect           Connection Any           ()            (Reserved)
         [token floor floors cluster]
     Refresh         refresh           Connection Any           ()            (Reserved)
@@ -169,7 +170,9 @@ methods! {
     Revoke          revoke            Tenant     Server        ()            (Keyed LateKey Repeatable)
         [user all key idempotency_key]
     Subscribe       subscribe         Room       Read          ()            (Reserved)
-        [room since last presence thread markers reactions counted]
+        [room since last presence thread markers reactions counted background]
+    Attention       attention         Room       Any           (Attention)   (Reserved)
+        [room background]
     Unsubscribe     unsubscribe       Room       Any           ()            (Reserved)
         [room]
     Signal          signal            Room       Write         ()            ()
@@ -178,7 +181,7 @@ methods! {
         [room floor floors consistency after limit]
     History         history           Room       Read          ()            (Repeatable)
         [room thread from before around since_time until_time limit current floor floors consistency epoch
-         order after]
+         order after replies around_unread]
     Receipt         receipt           Room       Read          ()            (Repeatable)
         [room seq floor floors consistency epoch]
     Edit            edit              Room       Write         ()            (Keyed Queued Conditional)
@@ -210,11 +213,11 @@ methods! {
     Rooms           rooms             Tenant     Any           ()            (Repeatable)
         [before limit floor floors consistency hidden]
     Read            read              Room       Read          ()            (Conditional Repeatable)
-        [room seq epoch]
+        [room seq epoch thread]
     Changes         changes           Tenant     Backend       (Changes)     (Repeatable)
         [after prefix limit wait_ms global]
     InboxSet        inbox_set         Room       Read          (People)      (Conditional Repeatable)
-        [room hidden until_message silenced epoch]
+        [room hidden until_message silenced epoch notify]
     Report          report            Room       Read          (People)      (Keyed Conditional ForeignReply)
         [room key idempotency_key seq reason epoch]
     UserSet         user_set          Tenant     Any           (People)      (Repeatable)

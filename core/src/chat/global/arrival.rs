@@ -23,7 +23,9 @@ use crate::store::rows::Source;
 use crate::wire::chat::{Command, JSON, KIND_ERASURE, KIND_MESSAGE, Key, Publish};
 use crate::wire::codec::Put as _;
 use crate::wire::entry::Digest;
-use crate::wire::global::{Field, IS_ERASED, IS_UNANNOUNCED, Item, KIND_STATE, LACKS_MENTIONS, Provenance};
+use crate::wire::global::{
+    Field, IS_ERASED, IS_UNANNOUNCED, Item, KIND_STATE, LACKS_MENTIONS, MENTIONS_ALL, Provenance,
+};
 use crate::wire::rooms::{
     Action, Context, KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM, ShardEvent, Subject,
 };
@@ -392,15 +394,21 @@ impl Chat {
             (None, None) => {}
         }
 
+        let start = feed.len();
         self.append_imported(turn, id, entry, &arrival.import(is_superseded, erased), feed);
         reaction.inspect(|fact| self.put_fact(id, fact));
         if !uploads.is_empty() {
             self.attach(id, &entry, uploads.as_bytes());
         }
+
+        if turn.rules.attention && item.has(MENTIONS_ALL) && entry.kind == KIND_MESSAGE && erased.is_none() {
+            self.mention_room(added, entry.user);
+        }
         if has_mentions {
             let of_author = Turn { context: Context::default(), ..turn };
             self.put_mentions(of_author, &action, self.seq_of(added), &list, feed);
         }
+        self.announce_mentions(id, &entry, start, feed);
         Ok(())
     }
 

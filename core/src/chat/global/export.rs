@@ -16,6 +16,7 @@ use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
 use crate::chat::ids::{RoomId, Seq};
 use crate::chat::rows::erasure_records::ERASURE_RECORD;
 use crate::chat::rows::global::{DELETIONS_MAX, decode_fact, ended_key, latest_key};
+use crate::chat::rows::messages::MENTIONS_ROOM;
 use crate::chat::rows::{Tag, key_of, number_of};
 use crate::chat::state::{Chat, NEVER_FULL};
 use crate::chat::tables::{self, CopyState, GlobalRow, RoomText, Row as _, records};
@@ -29,7 +30,7 @@ use crate::wire::codec::Reader;
 use crate::wire::entry::Digest;
 use crate::wire::global::{
     Batch, BatchHead, Entry, EntryId, Fact, Field, IS_ERASED, IS_UNANNOUNCED, Intent, Item, ItemHead,
-    LACKS_MENTIONS, PeerPosition, Place, Provenance, REGIONS_MAX, Region,
+    LACKS_MENTIONS, MENTIONS_ALL, PeerPosition, Place, Provenance, REGIONS_MAX, Region,
 };
 use crate::wire::rooms::{KIND_EDIT, Texts};
 
@@ -118,7 +119,7 @@ pub(crate) fn export(
         head = BatchHead {
             roles: row.roles,
             to: to as u8,
-            room_kind: chat.details(id).kind,
+            room_kind: chat.details(id).created_kind(),
             after: PeerPosition { room: row.room, ..after },
             ..head
         };
@@ -320,6 +321,9 @@ impl Chat {
                     || self.setter_of(source, &latest_key(message, "", 0)) < origin.id)
             {
                 flags |= LACKS_MENTIONS;
+            }
+            if entry.kind == KIND_MESSAGE && self.summary(source, own).shows(MENTIONS_ROOM) {
+                flags |= MENTIONS_ALL;
             }
             for (user, _) in
                 self.mentioned(source, message).iter().filter(|(_, added)| *added <= Seq(entry.seq))

@@ -47,6 +47,18 @@ const COVERED_MAX: u32 = 4096;
 pub(crate) enum Counted {
     Entries,
     Messages,
+    /// The messages without a parent.
+    Roots,
+}
+
+impl Counted {
+    pub(crate) fn includes(self, is_message: bool, has_parent: bool) -> bool {
+        match self {
+            Self::Entries => true,
+            Self::Messages => is_message,
+            Self::Roots => is_message && !has_parent,
+        }
+    }
 }
 
 /// The sequence being paged, numbered `first` to `last`: a room's messages or a thread's replies.
@@ -78,6 +90,8 @@ pub(crate) struct Paging {
     pub(crate) counted: Counted,
     pub(crate) order: Order,
     pub(crate) marker_counts: Option<PageCounts>,
+    /// The sequence of a read marker. The page is then around the next entry, whatever its query's span.
+    pub(crate) read: Option<u64>,
 }
 
 /// The part of a page in one direction.
@@ -98,7 +112,7 @@ type Refused<T> = Result<Result<T, ErrorCode>, Unanswered>;
 pub(crate) fn answer(
     chat: &Chat,
     id: RoomId,
-    Paging { blocks_max, counted, order, marker_counts }: Paging,
+    Paging { blocks_max, counted, order, marker_counts, read }: Paging,
     query: &PageQuery<'_>,
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
@@ -113,6 +127,8 @@ pub(crate) fn answer(
         }
     };
 
+    let span = read.map_or(Ok(query.span), |read| timeline.span_after(chat, read, &mut budget))?;
+    let query = &PageQuery { span, ..*query };
     if order != Order::Arrival && chat.is_global(id) {
         return timeline.answer_merged(chat, query, order, marker_counts, &mut budget, answer);
     }
@@ -197,6 +213,22 @@ impl Timeline {
         }
 
         Ok(Ok(timeline))
+    }
+
+    /// The span around the first entry after a marker, or the newest entries if there is none.
+    fn span_after(&self, chat: &Chat, read: u64, budget: &mut BlockBudget<'_>) -> Result<Span, Unanswered> {
+        let position = (chat.base(self.room) + read + 1).max(chat.first(self.room));
+        let at = if position > chat.room_row(self.room).head {
+            return Ok(Span::Newest);
+        } else if self.parent == 0 {
+            position
+        } else if self.lane.is_none() {
+            self.reply_from(chat, position, budget)?
+        } else {
+            let time = super::read_one(chat, self.room, position, budget, |record| Ok(record.time))?;
+            self.seek(chat, time, budget)?
+        };
+        Ok(if at > self.last { Span::Newest } else { Span::Around(at) })
     }
 
     /// The number of the first message published at or after `time`.
@@ -389,7 +421,7 @@ impl Timeline {
 
             let entries = reader::Page::new(self.number(chat), from, direction, step, self.first, until - 1);
             self.read(chat, entries, budget, &mut |record| {
-                let is_counted = self.counted == Counted::Entries || records::is_message(record);
+                let is_counted = self.counted.includes(records::is_message(record), record.parent > 0);
                 let mut event = event(chat, &room, record, &threads)?;
                 event.message.body = if is_counted { event.body } else { &[] };
                 let is_left_out = !is_counted && count > 0;

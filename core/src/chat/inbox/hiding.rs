@@ -1,4 +1,4 @@
-//! Hiding and silencing a room.
+//! Hiding a room, and its level of notification.
 
 use alloc::vec::Vec;
 
@@ -15,6 +15,7 @@ impl Chat {
         Subject { tenant, room, user }: Subject<'_>,
         hiding: Option<Hiding>,
         is_silenced: Option<bool>,
+        only_mentions: Option<bool>,
         feed: &mut Vec<u8>,
     ) -> Result<(), ErrorCode> {
         let id = self.find_room(turn, tenant, room)?;
@@ -32,6 +33,7 @@ impl Chat {
         self.change_personal(id, user, feed, &|personal| {
             personal.hidden_below = hidden_below.unwrap_or(personal.hidden_below);
             personal.is_silenced = is_silenced.unwrap_or(personal.is_silenced);
+            personal.only_mentions = only_mentions.unwrap_or(personal.only_mentions);
         });
         Ok(())
     }

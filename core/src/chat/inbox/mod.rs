@@ -84,7 +84,8 @@ pub(super) fn answer(
 
     let own = chat.personal_rooms(&mut source, Person { tenant, user }, RoomId(0));
     let personal = |source: &mut Source<'_>, id: RoomId, state: &Membership| {
-        own.binary_search(&id).ok().map(|_| chat.shown_personal(source, id, user, state))
+        let has_any = own.binary_search(&id).is_ok() || chat.details(id).has_room_mentions();
+        has_any.then(|| chat.shown_personal(source, id, user, state))
     };
 
     source.check()?;
@@ -101,7 +102,8 @@ pub(super) fn answer(
         let badge = personal(&mut source, id, &state).map(|it| it.badge(&state)).unwrap_or_default();
 
         if !badge.is_hidden && !badge.is_silenced {
-            totals = [totals[0].saturating_add(state.unread()), totals[1] + badge.mentions];
+            let unread = if badge.only_mentions { 0 } else { state.unread() };
+            totals = [totals[0].saturating_add(unread), totals[1] + badge.mentions];
         }
         if row.role().is_member() && time < before && badge.is_hidden == is_hidden {
             rooms.push((time, at));

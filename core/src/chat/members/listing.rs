@@ -31,7 +31,7 @@ pub(crate) fn members(
     put_members(&chat.roster(source, id, after, limit + 1, &|_, _| true), limit, chat.base(id), page);
 }
 
-/// Up to one more than `limit` of the members who are not present, and the number of the room's rows.
+/// Up to one more than `limit` of the members who do not see the room, and the number of the room's rows.
 pub(crate) fn absent(
     chat: &Chat,
     source: &mut Source<'_>,
@@ -40,7 +40,7 @@ pub(crate) fn absent(
 ) -> (Vec<(String, MemberRow)>, u64) {
     let rows = u64::from(chat.details(id).members.get()) + chat.disk_census(source, id).roles;
     let most = ITEMS_MAX.min(limit as usize) + 1;
-    (chat.roster(source, id, "", most, &|user, role| role.is_member() && !chat.presence.has(id, user)), rows)
+    (chat.roster(source, id, "", most, &|user, role| role.is_member() && !chat.presence.sees(id, user)), rows)
 }
 
 pub(crate) fn offline(chat: &Chat, source: &mut Source<'_>, id: RoomId, limit: u32, mut page: Page<'_>) {
@@ -68,15 +68,17 @@ pub(crate) fn memberships(
     };
 
     let own = chat.personal_rooms(source, person, RoomId(from.saturating_sub(BY_ROOM)));
-    let is_personal = is_personal && !own.is_empty();
+    let has_room_mentions = |id: RoomId| chat.details(id).has_room_mentions();
+    let is_personal =
+        is_personal && (!own.is_empty() || rooms.iter().any(|(_, id, _)| has_room_mentions(*id)));
     let next = rooms.iter().find(|(_, id, member)| {
         page.count as usize == ITEMS_MAX
             || !page.put_with(|out| {
                 out.put_short(tables::room_name(&chat.forest, *id).as_bytes())?;
                 let state = chat.membership(*id, Some(member));
                 state.encode(out)?;
-                let personal =
-                    own.binary_search(id).map(|_| chat.shown_personal(source, *id, person.user, &state));
+                let personal = (own.binary_search(id).is_ok() || has_room_mentions(*id))
+                    .then(|| chat.shown_personal(source, *id, person.user, &state));
                 if is_personal { personal.unwrap_or_default().encode(out) } else { Ok(()) }
             })
     });

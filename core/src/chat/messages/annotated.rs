@@ -2,8 +2,8 @@
 
 use alloc::vec::Vec;
 
-use crate::chat::history::budget::{BLOCKS_MAX, Needed};
-use crate::chat::history::pages::{self, Counted, Paging};
+use crate::chat::history::budget::Needed;
+use crate::chat::history::pages::{self, Paging};
 use crate::chat::ids::{Position, RoomId};
 use crate::chat::rows::annotations::Reaction;
 use crate::chat::rows::messages::Summary;
@@ -36,7 +36,6 @@ impl Chat {
         blocks: &mut dyn Blocks,
         answer: &mut dyn PutAnswer,
     ) -> Result<(), Unanswered> {
-        let paging = Paging { blocks_max: BLOCKS_MAX, counted: Counted::Messages, ..paging };
         let left = answer.remaining() / 2;
         // Without edits and reactions the first attempt fits, so it needs no copy.
         if !self.may_have(id, HAS_PARTS) && self.legacy.annotations.len() == 0 {
@@ -58,7 +57,8 @@ impl Chat {
             let mut needed = Needed::default();
             let mut rest = reader.rest().len();
             while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
-                positions.extend((message.kind == KIND_MESSAGE).then_some(Position(base + message.seq)));
+                let is_shown = paging.counted.includes(message.kind == KIND_MESSAGE, message.parent > 0);
+                positions.extend(is_shown.then_some(Position(base + message.seq)));
                 rest = reader.rest().len();
             }
 
@@ -152,9 +152,9 @@ impl Annotated {
 }
 
 /// An answer with a lower limit on its size.
-struct Bounded<'a> {
-    answer: &'a mut dyn PutAnswer,
-    left: usize,
+pub(crate) struct Bounded<'a> {
+    pub(crate) answer: &'a mut dyn PutAnswer,
+    pub(crate) left: usize,
 }
 
 impl PutAnswer for Bounded<'_> {

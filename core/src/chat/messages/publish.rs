@@ -10,7 +10,7 @@ use crate::chat::{Chat, Done, Refusal, Turn};
 use crate::errors::ErrorCode;
 use crate::shard::limits::Limits;
 use crate::wire::chat::{CONTENT_TYPE_MAX, KIND_MESSAGE, Outcome, Publish};
-use crate::wire::rooms::{Finding, Guard, UnfitParent};
+use crate::wire::rooms::{Finding, Guard, Role, UnfitParent};
 
 impl Chat {
     pub(in crate::chat) fn publish(
@@ -41,6 +41,11 @@ impl Chat {
         let refused = |error| Outcome { epoch: room.epoch, ..turn.refused(error) };
 
         self.check_key(turn, publish).map_err(refused)?;
+        if guard.is_some_and(|it| it.mentions_room) && actor.role < Role::Moderator {
+            // The edge explains the refusal by the role that it lacks.
+            return Err(Outcome { seq: Role::Moderator as u64, ..refused(ErrorCode::Forbidden) });
+        }
+
         let threaded = self.check_parent(turn, id, publish.parent);
         if publish.parent > 0 && matches!(threaded, Ok(()) | Err(ErrorCode::ParentUnknown)) {
             let checked = match guard.map(|guard| guard.finding) {

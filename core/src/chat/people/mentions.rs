@@ -4,16 +4,17 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::chat::ids::{MessageId, Person, RoomId, Seq};
-use crate::chat::rows::messages::{MENTIONS, Summary};
+use crate::chat::rows::messages::{MENTIONS, MENTIONS_ROOM, Summary};
 use crate::chat::rows::new_rows::NewRows;
 use crate::chat::rows::packed::{Packed as _, packed};
 use crate::chat::rows::{Claim, Tag, key_of};
+use crate::chat::tables::{Details, HAS_MENTIONS, Row as _};
 use crate::chat::{Chat, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
-use crate::wire::chat::{Command, Publish};
+use crate::wire::chat::{Command, KIND_MESSAGE, Publish};
 use crate::wire::people::{MENTIONS_MAX, News, names};
-use crate::wire::rooms::{Action, Change, KIND_EDIT};
+use crate::wire::rooms::{Action, Change, Guard, KIND_EDIT};
 
 /// The most that the rows of a mention take beyond twice the name, and what its author is charged beyond the name.
 const MENTION_BYTES: u64 = 330;
@@ -123,11 +124,16 @@ impl Chat {
         let (id, old) = self.replaced_mentions(source, entry).expect("it has the entry");
         let target = if entry.kind == KIND_EDIT { Seq(entry.parent) } else { seq };
         let message = self.entry_at(id, target);
+        let summary = if target == seq { self.new_summary(message) } else { self.summary(source, message) };
+        // A mention of the room already counts for every member.
+        let is_listed = summary.flags & MENTIONS_ROOM == 0;
         let mut bytes = 0;
 
         for (user, _) in old.iter().filter(|(user, _)| names(list).all(|kept| kept != user)) {
             self.forest.rows.remove(&key_of(Tag::Mention as u8, message, user.as_bytes()));
-            self.list_mention(id, user, target, false, feed);
+            if is_listed {
+                self.list_mention(id, user, target, false, feed);
+            }
         }
         for user in
             names(list).filter(|user| *user != entry.user && old.iter().all(|(known, _)| known != user))
@@ -142,20 +148,44 @@ impl Chat {
                 &MentionRow { added: seq }.pack(),
             );
             bytes += CHARGED_BYTES + user.len() as u64;
-            if actor.role.is_member() {
+            if is_listed && actor.role.is_member() {
                 self.list_mention(id, user, target, true, feed);
             }
         }
 
         if bytes > 0 {
-            let summary =
-                if target == seq { self.new_summary(message) } else { self.summary(source, message) };
+            if turn.rules.attention {
+                Details::at_mut(&mut self.forest, id).kind |= HAS_MENTIONS;
+            }
             if summary.flags & MENTIONS == 0 {
                 self.note_new_rows(NewRows::Mentions(message));
             }
             self.put_summary(message, Summary { flags: summary.flags | MENTIONS, ..summary });
             self.charge(id, entry, bytes);
         }
+    }
+
+    /// Stores and announces the mentions of a command's message or edit, whose events begin at `start`.
+    #[cold]
+    pub(in crate::chat) fn apply_mentions(
+        &mut self,
+        turn: Turn,
+        action: &Action<'_>,
+        guard: Option<&Guard<'_>>,
+        start: usize,
+        feed: &mut Vec<u8>,
+    ) {
+        let Command::Publish(entry) = &action.carrier() else { return };
+        let id = self.rooms.find(&self.forest, entry.tenant, entry.room).expect("it has the entry");
+        let added = self.newest_entry(id);
+
+        if entry.kind == KIND_MESSAGE && guard.is_some_and(|it| it.mentions_room) {
+            self.mention_room(added, entry.user);
+        }
+        if let Some(list) = guard.and_then(|it| it.mentions) {
+            self.put_mentions(turn, action, self.seq_of(added), list, feed);
+        }
+        self.announce_mentions(id, entry, start, feed);
     }
 
     #[inline(never)]

@@ -22,7 +22,7 @@ use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::chat::Outcome;
-use crate::wire::people::{PeopleQuery, PersonChange, person_id};
+use crate::wire::people::{Level, PeopleQuery, PersonChange, person_id};
 use crate::wire::rooms::Subject;
 
 impl Chat {
@@ -46,7 +46,17 @@ impl Chat {
                 self.set_block(turn, person, user, is_on, stamp, feed)
             }
             PersonChange::Inbox { hiding, is_silenced } => {
-                self.set_inbox(turn, subject, hiding, is_silenced, feed)
+                self.set_inbox(turn, subject, hiding, is_silenced, None, feed)
+            }
+            PersonChange::Notify { .. } | PersonChange::ReadThread { .. } if !turn.rules.attention => {
+                Err(ErrorCode::UpgradePending)
+            }
+            PersonChange::Notify { hiding, level } => {
+                let is_silenced = Some(level == Level::Nothing);
+                self.set_inbox(turn, subject, hiding, is_silenced, Some(level == Level::Mentions), feed)
+            }
+            PersonChange::ReadThread { thread, seq } => {
+                return self.read_thread(turn, subject, thread, seq, feed);
             }
             PersonChange::Delete { erases, shards, keep_s } => {
                 return self.begin_deletion(turn, subject, erases, shards, keep_s, feed);
@@ -94,7 +104,10 @@ impl Chat {
                 self.fetch_devices(source, id);
             }
             PersonChange::ClearTexts => self.fetch_setters(source, subject),
-            PersonChange::Inbox { .. } | PersonChange::Progress(_) => {}
+            PersonChange::ReadThread { thread, seq } => {
+                return self.fetch_thread_marker(source, subject, thread, seq);
+            }
+            PersonChange::Inbox { .. } | PersonChange::Notify { .. } | PersonChange::Progress(_) => {}
             PersonChange::Backfill(_) => return,
         }
 

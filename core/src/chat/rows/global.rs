@@ -37,6 +37,9 @@ const IS_ANNOUNCED: u8 = 2;
 const HAS_TARGET: u8 = 4;
 const HAS_KEY: u8 = 8;
 
+/// From release 4 on, the kind of a reply in its room's merged order.
+pub(crate) const MERGED_REPLY: u8 = 0x80 | KIND_MESSAGE;
+
 packed! {
     /// The start of a stored [`Trace`]. The id follows, then the target and the key if flagged, and then the author.
     struct TraceHead {
@@ -243,11 +246,9 @@ impl Chat {
         self.forest.rows.put(&key_of(Tag::Trace as u8, entry, &[]), life, &value);
 
         let by_id = self.merged_key(entry.room, Position::NONE, trace.id.as_bytes());
-        self.forest.rows.put(
-            &by_id,
-            life,
-            &MergedEntry { position: entry.position, kind: trace.kind }.pack(),
-        );
+        let is_reply = self.rules().attention && trace.kind == KIND_MESSAGE && trace.parent > Position::NONE;
+        let kind = if is_reply { MERGED_REPLY } else { trace.kind };
+        self.forest.rows.put(&by_id, life, &MergedEntry { position: entry.position, kind }.pack());
     }
 
     /// Writes the rows of the entry that has just become the head. Only an import gives `target`. `named` is the

@@ -292,6 +292,9 @@ impl Chat {
             life = Life { until_s: muted_until.max(paused_until).div_ceil(SECOND), ..Life::default() };
         }
 
+        if (old.is_member() || member.is_in_table()) && !row.role().is_member() {
+            self.remove_thread_markers(id, user);
+        }
         if member.last_message() < member.stored_message {
             self.index_departure(user, id.at(member.stored_message));
         }

@@ -25,6 +25,7 @@ pub(crate) const REACTED: u64 = 4;
 /// It has had reactions before release 3. Only history knows their positions.
 pub(crate) const REACTED_EARLIER: u64 = 8;
 pub(crate) const MENTIONS: u64 = 16;
+pub(crate) const MENTIONS_ROOM: u64 = 1024;
 pub(crate) const ATTACHED: u64 = 32;
 pub(crate) const FILE_REMOVED: u64 = 512;
 

@@ -15,6 +15,7 @@ pub(super) mod notes;
 pub(super) mod packed;
 pub(super) mod people;
 mod texts;
+pub(super) mod thread_markers;
 mod threads;
 mod withheld;
 
@@ -94,6 +95,10 @@ pub(super) enum Tag {
     Author = 44,
     /// A room whose title or `meta` a user has set, by the user.
     Titled = 45,
+    /// A member's markers in the threads of a room, by the user.
+    ThreadMarkers = 50,
+    /// A message that mentions its whole room.
+    RoomMention = 51,
     /// An emoji with its count.
     Emoji = TEXT,
     /// A piece of a profile's field.

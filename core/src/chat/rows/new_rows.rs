@@ -61,7 +61,7 @@ impl Chat {
 /// Whether the row with this key, or the range that begins with it, is among the noted [`NewRows`].
 pub(crate) fn is_new(noted: &Map, key: &[u8]) -> bool {
     let has_tag = |tags: &[Tag]| tags.iter().any(|tag| *tag as u8 == key[0]);
-    let is_by_user = has_tag(&[Tag::Membership, Tag::Personal]);
+    let is_by_user = has_tag(&[Tag::Membership, Tag::Personal, Tag::ThreadMarkers]);
     let entry = message_of(&key[if is_by_user { key.len().saturating_sub(ROOM_BYTES) } else { 1 }..]);
 
     let group = if has_tag(&[Tag::Membership, Tag::Roster, Tag::Census]) {
@@ -74,6 +74,7 @@ pub(crate) fn is_new(noted: &Map, key: &[u8]) -> bool {
     } else if has_tag(&[
         Tag::Personal,
         Tag::Quiet,
+        Tag::ThreadMarkers,
         Tag::Setter,
         Tag::Merged,
         Tag::Run,

@@ -21,6 +21,7 @@ const VERSION_KEPT: u64 = 3_600 * SECOND;
 
 /// The flags of a [`PersonalHead`].
 const SILENCED: u8 = 1;
+const ONLY_MENTIONS: u8 = 16;
 const BLOCKED: u8 = 2;
 
 packed! {
@@ -47,10 +48,12 @@ packed! {
         hidden_below: u64,
     }
 
-    /// A user who has hidden or silenced a room.
+    /// A user who has hidden or silenced a room, or wants only its mentions.
     pub(crate) struct QuietRow {
         /// The user is not notified while the room has had fewer messages than this.
         below: u64,
+        /// It is stored only if it is set.
+        only_mentions: bool,
     }
 }
 
@@ -71,7 +74,13 @@ fn decode_personal(mut value: &[u8]) -> Personal {
         mentions.push(mentions.last().map_or(step, |later| later.saturating_sub(step)));
     }
     mentions.reverse();
-    Personal { hidden_below, is_silenced: flags & SILENCED != 0, is_blocked: flags & BLOCKED != 0, mentions }
+    Personal {
+        hidden_below,
+        only_mentions: flags & ONLY_MENTIONS != 0,
+        is_silenced: flags & SILENCED != 0,
+        is_blocked: flags & BLOCKED != 0,
+        mentions,
+    }
 }
 
 impl Chat {
@@ -164,6 +173,8 @@ impl Chat {
         state: &Membership,
     ) -> Personal {
         let mut personal = self.personal(source, id, user);
+        self.add_room_mentions(source, self.entry_at(id, Seq(state.read)), user, &mut personal);
+
         let details = self.details(id);
         personal.mentions.retain(|seq| {
             let message = self.entry_at(id, Seq(*seq));
@@ -186,6 +197,7 @@ impl Chat {
 
         let flags =
             if personal.is_silenced { SILENCED } else { 0 } | if personal.is_blocked { BLOCKED } else { 0 };
+        let flags = flags | if personal.only_mentions { ONLY_MENTIONS } else { 0 };
         let mut value = PersonalHead { flags, hidden_below: personal.hidden_below }.pack();
         let mut later = 0;
 
@@ -216,8 +228,11 @@ impl Chat {
             let key = self.room_key(Tag::Quiet, id, StoredName::of(user).as_bytes());
             let life = self.life_in(id);
             match if after.is_silenced { u64::MAX } else { after.hidden_below } {
+                below if after.only_mentions => {
+                    self.forest.rows.put(&key, life, &QuietRow { below, only_mentions: true }.pack());
+                }
                 0 => self.forest.rows.remove(&key),
-                below => self.forest.rows.put(&key, life, &QuietRow { below }.pack()),
+                below => self.forest.rows.put(&key, life, &pack(&[below])),
             }
         } else if after == Personal::default() {
             return;

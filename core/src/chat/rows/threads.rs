@@ -2,6 +2,8 @@
 //!
 //! Invariant: a thread stays where its first reply put it.
 
+use alloc::vec::Vec;
+
 use super::messages::Summary;
 use super::packed::{Packed as _, packed};
 use super::{THREADS, Tag, key_of};
@@ -9,11 +11,16 @@ use crate::chat::ids::{MessageId, Position};
 use crate::chat::tables::{Demand, HAS_THREADS};
 use crate::chat::{Chat, Turn};
 use crate::errors::ErrorCode;
-use crate::store::rows::{Bytes, Life, Source};
+use crate::store::rows::{Bytes, Life, Source, pack};
+use crate::wire::attention::user_hash;
 
 packed! {
-    struct ReplyRow {
+    /// Before release 4 it has only the position.
+    pub(crate) struct ReplyRow {
         position: Position,
+        /// The hash of the reply's author.
+        author: u64,
+        time: u64,
     }
 }
 
@@ -37,9 +44,15 @@ impl Chat {
     }
 
     /// Adds the reply at a position to its parent's thread, and returns its number there.
-    pub(in crate::chat) fn add_reply(&mut self, parent: MessageId, position: Position, time: u64) -> u64 {
+    pub(in crate::chat) fn add_reply(
+        &mut self,
+        parent: MessageId,
+        position: Position,
+        author: &str,
+        time: u64,
+    ) -> u64 {
         if self.has_rows() && !self.has_lane(parent) {
-            return self.add_reply_row(parent, position);
+            return self.add_reply_row(parent, ReplyRow { position, author: user_hash(author), time });
         }
 
         let thread =
@@ -51,7 +64,8 @@ impl Chat {
         thread.count.get()
     }
 
-    fn add_reply_row(&mut self, parent: MessageId, position: Position) -> u64 {
+    fn add_reply_row(&mut self, parent: MessageId, reply: ReplyRow) -> u64 {
+        let position = reply.position;
         let summary = self.summary(&mut Source::fetched(), parent);
         let number = summary.replies + 1;
         self.put_summary(parent, Summary { replies: number, last_reply: position, ..summary });
@@ -59,7 +73,8 @@ impl Chat {
         // Threads are counted by their first replies.
         let class = if number == 1 { THREADS } else { 0 };
         let life = Life { class, ..self.life_of(parent.room.at(position)) };
-        self.forest.rows.put(&reply_key(parent, number), life, &ReplyRow { position }.pack());
+        let value = if self.rules().attention { reply.pack() } else { pack(&[position.0]) };
+        self.forest.rows.put(&reply_key(parent, number), life, &value);
         self.flag_room(parent.room, HAS_THREADS);
         number
     }
@@ -70,6 +85,22 @@ impl Chat {
             self.change_summary(parent, &mut |summary| summary.erased_replies += 1);
             self.flag_room(parent.room, HAS_THREADS);
         }
+    }
+
+    /// The replies of a thread without a lane, from a number on.
+    pub(in crate::chat) fn replies_from(
+        &self,
+        source: &mut Source<'_>,
+        parent: MessageId,
+        number: u64,
+    ) -> Vec<ReplyRow> {
+        let prefix = key_of(Tag::Reply as u8, parent, &[]);
+        let mut replies = Vec::new();
+        source.scan(&self.forest, &prefix, &number.to_be_bytes(), &mut |_, value| {
+            replies.push(ReplyRow::unpack(value));
+            true
+        });
+        replies
     }
 
     /// The position of a reply by its number in a thread without a lane, or none if retention has removed the reply.

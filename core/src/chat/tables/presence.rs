@@ -24,13 +24,15 @@ pub(crate) struct PersonRow {
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct StayRow {
-    /// The person's slot plus one, so that no stay is all zeros.
+    /// The person's slot plus one, so that no stay is all zeros. [`BACKGROUND`] may be added.
     person: U32,
     session: U64,
 }
 
 /// No slot.
 const NONE: u32 = u32::MAX;
+/// The flag of a stay whose user does not see the room.
+const BACKGROUND: u32 = 1 << 31;
 
 /// A user present in a room.
 #[derive(Clone, Copy)]
@@ -39,6 +41,8 @@ struct Person {
     user: UserName,
     /// Number of sessions that hold a stay for this person.
     sessions: u32,
+    /// Number of those stays that are in the background.
+    background: u32,
     /// Neighbours in the room's list, which is in no particular order.
     next: u32,
     previous: u32,
@@ -50,6 +54,14 @@ struct Stay {
     /// Slot of the person.
     person: u32,
     session: u64,
+    is_background: bool,
+}
+
+impl Stay {
+    fn row(self) -> StayRow {
+        let person = (self.person + 1) | if self.is_background { BACKGROUND } else { 0 };
+        StayRow { person: person.into(), session: self.session.into() }
+    }
 }
 
 /// The effect of an enter or a leave.
@@ -122,9 +134,33 @@ impl Presence {
         });
 
         let slot = self.stay_slots.take();
-        self.put_stay(slot, person, session);
-        StayRow { person: (person + 1).into(), session: session.into() }.put(forest, slot);
+        let stay = Stay { person, session, is_background: false };
+        self.put_stay(slot, stay);
+        stay.row().put(forest, slot);
         if known.is_none() { PresenceChange::User } else { PresenceChange::Nothing }
+    }
+
+    /// Moves an existing stay to the background or the foreground.
+    pub(crate) fn set_background(
+        &mut self,
+        forest: &mut Forest,
+        room: RoomId,
+        user: &str,
+        session: u64,
+        is_background: bool,
+    ) {
+        let slot = self
+            .person(room, user)
+            .and_then(|person| self.stay(person, session))
+            .expect("the user has entered");
+        let stay = &mut self.stays[slot as usize];
+        if stay.is_background != is_background {
+            stay.is_background = is_background;
+            stay.row().put(forest, slot);
+
+            let count = &mut self.people[stay.person as usize].background;
+            *count = if is_background { *count + 1 } else { *count - 1 };
+        }
     }
 
     pub(crate) fn leave(
@@ -181,6 +217,13 @@ impl Presence {
         self.person(room, user).is_some()
     }
 
+    /// Whether a user has a stay that is not in the background.
+    pub(crate) fn sees(&self, room: RoomId, user: &str) -> bool {
+        self.person(room, user)
+            .map(|slot| &self.people[slot as usize])
+            .is_some_and(|it| it.sessions > it.background)
+    }
+
     pub(crate) fn has_stay(&self, room: RoomId, user: &str, session: u64) -> bool {
         self.person(room, user).is_some_and(|person| self.stay(person, session).is_some())
     }
@@ -215,14 +258,15 @@ impl Presence {
 
     /// Restores a stay from a checkpoint. Returns false if the row is invalid.
     pub(crate) fn restore_stay(&mut self, slot: u32, row: &StayRow) -> bool {
-        let person = row.person.get().wrapping_sub(1);
+        let person = (row.person.get() & !BACKGROUND).wrapping_sub(1);
+        let is_background = row.person.get() & BACKGROUND != 0;
         let session = row.session.get();
         let possible = self.people_slots.is_taken(person)
             && self.stay(person, session).is_none()
             && self.stay_slots.take_at(slot);
 
         if possible {
-            self.put_stay(slot, person, session);
+            self.put_stay(slot, Stay { person, session, is_background });
         }
         possible
     }
@@ -250,7 +294,7 @@ impl Presence {
     fn put_person(&mut self, slot: u32, room: RoomId, user: UserName) {
         self.heads.resize(self.heads.len().max(room.index() + 1), NONE);
         let next = self.head(room);
-        let person = Person { room, user, sessions: 0, next, previous: NONE };
+        let person = Person { room, user, sessions: 0, background: 0, next, previous: NONE };
         put_at(&mut self.people, slot, person);
         if let Some(next) = self.people.get_mut(next as usize) {
             next.previous = slot;
@@ -259,18 +303,21 @@ impl Presence {
         self.people_index.insert(self.person_hash(room, user.as_bytes()), slot);
     }
 
-    fn put_stay(&mut self, slot: u32, person: u32, session: u64) {
-        put_at(&mut self.stays, slot, Stay { person, session });
+    fn put_stay(&mut self, slot: u32, stay: Stay) {
+        let Stay { person, session, is_background } = stay;
+        put_at(&mut self.stays, slot, stay);
         self.stay_index.insert(self.stay_hash(person, session), slot);
         self.people[person as usize].sessions += 1;
+        self.people[person as usize].background += u32::from(is_background);
     }
 
     fn end(&mut self, forest: &mut Forest, slot: u32) -> PresenceChange {
-        let Stay { person, session } = self.stays[slot as usize];
+        let Stay { person, session, is_background } = self.stays[slot as usize];
         self.stay_index.remove(self.stay_hash(person, session), slot);
         self.stay_slots.release(slot);
         StayRow::clear(forest, slot);
         self.people[person as usize].sessions -= 1;
+        self.people[person as usize].background -= u32::from(is_background);
 
         if self.people[person as usize].sessions > 0 {
             return PresenceChange::Nothing;
@@ -312,8 +359,7 @@ impl Presence {
             PersonRow { room: person.room.0.into(), name: person.user }.put(forest, slot);
         }
         for slot in self.stay_slots.iter() {
-            let Stay { person, session } = self.stays[slot as usize];
-            StayRow { person: (person + 1).into(), session: session.into() }.put(forest, slot);
+            self.stays[slot as usize].row().put(forest, slot);
         }
     }
 }

@@ -318,6 +318,9 @@ pub(crate) const HAS_PARTS: u8 = 128;
 
 /// It is added to the kind of an end-to-end encrypted room.
 pub(crate) const ENCRYPTED: u8 = 128;
+/// These are added to the kind of a room that has had, since release 4, any mention and a mention of the whole room.
+pub(crate) const HAS_MENTIONS: u8 = 64;
+pub(crate) const HAS_ROOM_MENTIONS: u8 = 32;
 
 /// The bytes of a text that one row on disk holds.
 pub(crate) const PIECE_BYTES: usize = 232;
@@ -414,7 +417,20 @@ impl Details {
     }
 
     pub(crate) fn kind(&self) -> RoomKind {
-        RoomKind::from_code(self.kind & !ENCRYPTED).unwrap_or(RoomKind::Private)
+        RoomKind::from_code(self.created_kind() & !ENCRYPTED).unwrap_or(RoomKind::Private)
+    }
+
+    /// The stored kind, without the flags that the room has gained since its creation.
+    pub(crate) fn created_kind(&self) -> u8 {
+        self.kind & !(HAS_MENTIONS | HAS_ROOM_MENTIONS)
+    }
+
+    pub(crate) fn has_mentions(&self) -> bool {
+        self.kind & HAS_MENTIONS != 0
+    }
+
+    pub(crate) fn has_room_mentions(&self) -> bool {
+        self.kind & HAS_ROOM_MENTIONS != 0
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {

@@ -14,12 +14,13 @@ use super::refusal::Refusal;
 use super::table::{Method, Scope, validator};
 use crate::types::ClusterId;
 use crate::wire::attachments::AttachmentId;
+use crate::wire::attention::PageOptions;
 use crate::wire::chat::Key;
 use crate::wire::entry::Digest;
 use crate::wire::global::{Order, PeerPosition, Region, RegionChange};
 use crate::wire::page::Span;
 use crate::wire::people::devices::DeviceId;
-use crate::wire::people::{Hiding, Place};
+use crate::wire::people::{Hiding, Level, Place};
 use crate::wire::rooms::{Role, RoomKind, Settings};
 
 /// Maximum number of messages in a history page, and maximum `last`.
@@ -79,7 +80,7 @@ impl<'a> Command<'a> {
         let acting = match (acting?, method) {
             (_, Method::Ping | Method::Status) => None,
             // Tokens, subscriptions and presence belong to the connection.
-            (Some(_), Method::Refresh | Method::Subscribe | Method::Unsubscribe) => {
+            (Some(_), Method::Refresh | Method::Subscribe | Method::Unsubscribe | Method::Attention) => {
                 return Err(Refusal::of_member("as", "does not apply to this method; give it in `connect`"));
             }
             (acting, _) => acting,
@@ -107,6 +108,9 @@ pub(crate) enum Request<'a> {
         options: SubscribeOptions,
     },
     Unsubscribe,
+    Attention {
+        is_background: bool,
+    },
     Signal {
         body: &'a str,
     },
@@ -149,6 +153,10 @@ pub(crate) enum Request<'a> {
     Members(NamePage<'a>, Consistency),
     Rooms(InboxRange, Consistency),
     Read {
+        seq: Option<u64>,
+    },
+    ReadThread {
+        thread: u64,
         seq: Option<u64>,
     },
     Changes(Box<ChangeRange<'a>>),
@@ -246,6 +254,10 @@ pub(crate) enum PeopleRequest<'a> {
         hiding: Option<Hiding>,
         is_silenced: Option<bool>,
     },
+    Notify {
+        hiding: Option<Hiding>,
+        level: Level,
+    },
     Report {
         key: Option<Key>,
         seq: u64,
@@ -309,6 +321,7 @@ pub(crate) struct NewMessage<'a> {
     pub(crate) expect_seq: Option<u64>,
     pub(crate) body: &'a [u8],
     pub(crate) content_type: &'static str,
+    pub(crate) mentions_room: bool,
 }
 
 /// Where a subscription starts.
@@ -345,6 +358,7 @@ pub(crate) struct HistoryRange {
     /// Only messages, with their latest edits and their reactions.
     pub(crate) is_current: bool,
     pub(crate) order: Order,
+    pub(crate) options: PageOptions,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -406,6 +420,7 @@ pub(crate) struct SubscribeOptions {
     pub(crate) presence: PresenceMode,
     pub(crate) wants_markers: bool,
     pub(crate) wants_summaries: bool,
+    pub(crate) is_background: bool,
     /// The `counted` that an earlier subscription has reached.
     pub(crate) counted: Option<u64>,
 }

@@ -12,6 +12,7 @@ use crate::edge::config::{EdgeLimits, Regions, UrlValidity};
 use crate::errors::ErrorCode;
 use crate::types::{ClusterId, ConnectionId, ReplicaId, ShardId, TenantId};
 use crate::wire::attachments::AttachmentId;
+use crate::wire::attention::{PageMarks, ThreadRead};
 use crate::wire::changes::ChangeItem;
 use crate::wire::chat::{AnswerHead, MessageEvent, Outcome};
 use crate::wire::global::{CopyInfo, Entry, Region};
@@ -91,6 +92,8 @@ pub(crate) enum Reply<'a> {
     },
     Marker {
         room: &'a str,
+        /// The parent, or zero for the marker of the room.
+        thread: u64,
         seq: u64,
         unread: u64,
         index: u32,
@@ -197,6 +200,9 @@ pub(crate) enum Push<'a> {
     Event(ShardId, &'a Entry<'a>),
     /// An event for a subscriber whose summaries end at this earlier sequence.
     EventAfter(ShardId, &'a Entry<'a>, u64),
+    /// An event that mentions its subscriber, with the end of the summaries if it has any.
+    Mention(ShardId, &'a Entry<'a>, Option<u64>),
+    ThreadRead(ThreadRead),
     Summary(&'a Summary, &'a [Totals]),
     /// It has an op for a subscriber with summaries, which may not have received the entry at `seq`.
     Live {
@@ -284,6 +290,8 @@ pub(crate) struct HistoryPage<'a> {
     /// With these, the page shows only messages, in their current state.
     pub(crate) annotations: Option<&'a [Annotation<'a>]>,
     pub(crate) is_merged: bool,
+    pub(crate) omits_replies: bool,
+    pub(crate) marks: &'a PageMarks,
     pub(crate) at: ShardOp,
 }
 
@@ -336,7 +344,15 @@ pub(crate) struct Receipt<'a> {
 }
 
 impl<'a> Push<'a> {
-    pub(crate) fn event(shard: ShardId, entry: &'a Entry<'a>, counted: Option<u64>) -> Self {
+    pub(crate) fn event(
+        shard: ShardId,
+        entry: &'a Entry<'a>,
+        counted: Option<u64>,
+        is_mentioned: bool,
+    ) -> Self {
+        if is_mentioned {
+            return Self::Mention(shard, entry, counted);
+        }
         counted.map_or(Self::Event(shard, entry), |counted| Self::EventAfter(shard, entry, counted))
     }
 }

@@ -33,6 +33,7 @@ use super::refusal::Refusal;
 use crate::chat::{check_new_user_name, check_path_segment, explain_user_name, is_room_name, is_user_name};
 use crate::errors::ErrorCode;
 use crate::types::ClusterId;
+use crate::wire::attention::PageOptions;
 use crate::wire::chat::{JSON, Key, USER_NAME_MAX};
 use crate::wire::global::Order;
 use crate::wire::page::Span;
@@ -115,7 +116,9 @@ pub(super) fn subscribe<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
         return Err(Refusal::of_member("counted", "needs `since`, and `reactions` set to counts"));
     }
 
-    let options = SubscribeOptions { thread, presence, wants_markers, wants_summaries, counted };
+    let is_background = members.flag("background")? == Some(true);
+    let options =
+        SubscribeOptions { thread, is_background, presence, wants_markers, wants_summaries, counted };
     Ok(Request::Subscribe { since, options })
 }
 
@@ -127,6 +130,10 @@ fn position(since: &dyn Arguments<'_>) -> Result<Since, Refusal> {
 
 pub(super) fn unsubscribe<'a>(_: &dyn Arguments<'a>) -> Valid<'a> {
     Ok(Request::Unsubscribe)
+}
+
+pub(super) fn attention<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
+    Ok(Request::Attention { is_background: members.flag("background")? == Some(true) })
 }
 
 pub(super) fn signal<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
@@ -158,8 +165,9 @@ pub(super) fn history<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
         (true, None) => Order::Merged,
         (true, Some(_)) => Order::MergedAfter,
     };
+    let is_around_unread = members.flag("around_unread")? == Some(true);
     let ways = [from, before, around, since.or(until), after];
-    if ways.iter().flatten().count() > 1 {
+    if ways.iter().flatten().count() + usize::from(is_around_unread) > 1 {
         return Err(ErrorCode::PositionConflict.into());
     }
     let span = match (from.or(after.map(|it| it.saturating_add(1))), before, around, since, until) {
@@ -177,8 +185,18 @@ pub(super) fn history<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     };
     let thread = thread_of(members.number("thread")?)?;
     let limit = members.count("limit", PAGE_MAX)?.unwrap_or(HISTORY_PAGE);
-    let is_current = members.flag("current")? == Some(true);
-    Ok(Request::History(HistoryRange { thread, span, limit, is_current, order }, consistency(members)?))
+
+    let omits_replies = members.flag("replies")? == Some(false);
+    if omits_replies && thread > 0 {
+        return Err(Refusal::of_member("replies", "cannot be false with `thread`"));
+    }
+
+    let options = PageOptions { omits_replies, is_around_unread };
+    let is_current = members.flag("current")? == Some(true) || omits_replies;
+    Ok(Request::History(
+        HistoryRange { thread, span, limit, is_current, order, options },
+        consistency(members)?,
+    ))
 }
 
 /// A thread's parent is a message's sequence, and so cannot be zero.
@@ -200,7 +218,9 @@ pub(super) fn publish<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let (body, key) = (members.json("body").ok_or(ErrorCode::BodyMissing)?, key(members)?);
     check_portable(body)?;
     let (parent, expect_seq) = (members.number("parent")?.unwrap_or(0), members.number("expect_seq")?);
-    let message = NewMessage { key, parent, expect_seq, body: body.as_bytes(), content_type: JSON };
+    let mentions_room = members.flag("mention_room")? == Some(true);
+    let message =
+        NewMessage { key, parent, expect_seq, body: body.as_bytes(), content_type: JSON, mentions_room };
     Ok(Request::Publish(message, mentions(members)?.filter(|names| !names.is_empty()), attachments(members)?))
 }
 
@@ -373,7 +393,11 @@ pub(super) fn rooms<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
 }
 
 pub(super) fn read<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
-    Ok(Request::Read { seq: members.number("seq")? })
+    let seq = members.number("seq")?;
+    Ok(match thread_of(members.number("thread")?)? {
+        0 => Request::Read { seq },
+        thread => Request::ReadThread { thread, seq },
+    })
 }
 
 pub(super) fn changes<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {

@@ -103,23 +103,35 @@ pub(crate) fn bus_event(out: &mut Vec<u8>, shard: ShardId, message: &Entry<'_>) 
     });
 }
 
-/// The data of a delivery. A message has the offline members, and whether their list is truncated.
-pub(crate) fn webhook(
-    tenant: &str,
-    room: &str,
-    event: &[u8],
-    offline: Option<(Vec<&str>, bool)>,
-    mentions: &[&str],
-) -> Vec<u8> {
+/// What a delivery has for a push notification. Empty texts are left out.
+#[derive(Default)]
+pub(crate) struct Notification<'a> {
+    /// Only a message has this list.
+    pub(crate) offline: Option<Vec<&'a str>>,
+    pub(crate) is_truncated: bool,
+    pub(crate) mentions: Vec<&'a str>,
+    pub(crate) mentions_room: bool,
+    pub(crate) room_title: &'a str,
+    pub(crate) author_name: &'a str,
+}
+
+/// The data of a delivery.
+pub(crate) fn webhook(tenant: &str, room: &str, event: &[u8], notification: &Notification<'_>) -> Vec<u8> {
     document(|out| {
         out.text("tenant", tenant);
         out.text("room", room);
         let Ok(()) = out.json("event", |out| out.extend_from_slice(event));
-        if let Some((users, is_truncated)) = offline {
+        if let Some(users) = &notification.offline {
             out.list("offline", |out| users.iter().for_each(|user| out.text(ITEM, user)));
-            out.flag("offline_truncated", is_truncated);
+            out.flag("offline_truncated", notification.is_truncated);
         }
-        fields::texts(out, "mentions", mentions);
+        fields::texts(out, "mentions", &notification.mentions);
+        if notification.mentions_room {
+            out.flag("mention_room", true);
+        }
+
+        let texts = [("room_title", notification.room_title), ("author_name", notification.author_name)];
+        texts.iter().filter(|(_, text)| !text.is_empty()).for_each(|(name, text)| out.text(name, text));
     })
 }
 

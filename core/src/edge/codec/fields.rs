@@ -2,6 +2,7 @@
 //!
 //! Invariant: the order here is that of the JSON members, and each name is a field of the schema.
 
+mod attention;
 pub(super) mod global;
 mod people;
 
@@ -77,7 +78,8 @@ pub(super) fn name(output: &Output<'_>) -> &'static str {
     match output {
         Output::Reply(_, method, _) => method.row().name,
         Output::Error(..) => "error",
-        Output::Push(_, Push::Event(..) | Push::EventAfter(..)) => "event",
+        Output::Push(_, Push::Event(..) | Push::EventAfter(..) | Push::Mention(..)) => "event",
+        Output::Push(_, Push::ThreadRead(_)) => "thread_read",
         Output::Push(_, Push::Summary(..)) => "summary",
         Output::Push(_, Push::Live { .. }) => "live",
         Output::Push(_, Push::Resync { .. }) => "resync",
@@ -144,6 +146,11 @@ fn error<F: Fields + ?Sized>(out: &mut F, refusal: &Refusal, detail: Option<&Det
 fn push<F: Fields + ?Sized>(out: &mut F, push: Push<'_>) -> Written<F> {
     match push {
         Push::Event(shard, message) | Push::EventAfter(shard, message, _) => event(out, shard, message)?,
+        Push::Mention(shard, message, _) => {
+            event(out, shard, message)?;
+            out.flag("mentioned", true);
+        }
+        Push::ThreadRead(it) => attention::marker(out, it.thread, it.seq, it.unread),
         Push::Summary(it, totals) => summary(out, it, totals),
         Push::Live { seq, at } => {
             out.big("seq", seq);
@@ -216,10 +223,9 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
             op(out, at);
             out.flag("duplicate", duplicate);
         }
-        Reply::Marker { room, seq, unread, index, at } => {
+        Reply::Marker { room, thread, seq, unread, index, at } => {
             out.text("room", room);
-            out.big("seq", seq);
-            out.number("unread", unread);
+            attention::marker(out, thread, seq, unread);
             op(out, at);
             out.number("index", index.into());
         }
@@ -456,7 +462,7 @@ fn current<F: Fields + ?Sized>(
 }
 
 fn history<F: Fields + ?Sized>(out: &mut F, page: &HistoryPage<'_>) -> Written<F> {
-    let HistoryPage { head, thread, messages, annotations, is_merged, at } = *page;
+    let HistoryPage { head, thread, messages, annotations, is_merged, omits_replies, marks, at } = *page;
     out.big("epoch", head.epoch);
     op(out, at);
     out.big("first", head.first);
@@ -469,6 +475,7 @@ fn history<F: Fields + ?Sized>(out: &mut F, page: &HistoryPage<'_>) -> Written<F
             out.big("head", head.thread[1]);
         });
     }
+    marks.read.into_iter().for_each(|read| out.big("read", read));
     out.flag("older", head.older);
     out.flag("newer", head.more);
     if let (Some(_), Some(first), Some(last)) = (annotations, messages.first(), messages.last()) {
@@ -477,10 +484,12 @@ fn history<F: Fields + ?Sized>(out: &mut F, page: &HistoryPage<'_>) -> Written<F
         out.big("to_time", last.origin.filter(|_| is_merged).map_or(last.time, |(it, _)| it.id.stamp()));
     }
     out.list("messages", |out| {
-        let mut shown = messages.iter().filter(|it| annotations.is_none() || it.kind == KIND_MESSAGE);
-        shown.try_for_each(|message| {
+        let shown = messages.iter().filter(|it| annotations.is_none() || it.kind == KIND_MESSAGE);
+        shown.filter(|it| !omits_replies || it.parent == 0).try_for_each(|message| {
             let annotation = annotations.and_then(|all| all.iter().find(|one| one.seq == message.seq));
-            out.object(ITEM, |out| current(out, at.0, message, annotation))
+            out.object(ITEM, |out| {
+                current(out, at.0, message, annotation).map(|()| attention::mark(out, marks.of(message.seq)))
+            })
         })
     })
 }

@@ -187,7 +187,7 @@ fn websocket(out: &mut [u8], first: u8) -> &[u8] {
 
 /// An entry has the default type. Its `id`, and that of `subscribe` and `summary`, is the position to resume from.
 fn server_sent_event(out: &mut Vec<u8>, output: &Output<'_>, cluster: ClusterId) {
-    if !matches!(output, Output::Push(_, Push::Event(..) | Push::EventAfter(..))) {
+    if !matches!(output, Output::Push(_, Push::Event(..) | Push::EventAfter(..) | Push::Mention(..))) {
         text::print(out, format_args!("event: {}\n", fields::name(output)));
     }
 
@@ -203,6 +203,7 @@ fn server_sent_event(out: &mut Vec<u8>, output: &Output<'_>, cluster: ClusterId)
         Output::Push(_, Push::EventAfter(_, entry, counted)) => {
             write_id(entry.seq, entry.epoch, Some(counted));
         }
+        Output::Push(_, Push::Mention(_, entry, counted)) => write_id(entry.seq, entry.epoch, counted),
         Output::Push(_, Push::Summary(it, _)) => write_id(it.seq, it.epoch, Some(it.counted)),
         Output::Reply(.., Reply::Subscribed { head, next, counted, .. }) => {
             write_id(next.saturating_sub(1), head.epoch, *counted);

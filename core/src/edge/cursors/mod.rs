@@ -103,6 +103,8 @@ impl Subscription {
 pub(crate) struct PresenceCursor {
     pub(crate) version: u64,
     pub(crate) mode: PresenceMode,
+    /// The user does not see the room.
+    pub(crate) is_background: bool,
     /// The last count sent, while the subscription receives only counts.
     pub(crate) count: Option<u32>,
 }

@@ -49,7 +49,8 @@ impl InboxPace {
             || state.role != old.role
             || state.read != old.read
             || state.muted_until != old.muted_until
-            || Badge { mentions: self.badge.mentions, ..badge } != self.badge;
+            || Badge { mentions: self.badge.mentions, first_mention: self.badge.first_mention, ..badge }
+                != self.badge;
         let has_news = last_event > old.head || state.unread() != old.unread() || badge != self.badge;
 
         let is_due = is_own_change || now.since(self.sent) >= if has_news { SECOND } else { QUIET_PAUSE };

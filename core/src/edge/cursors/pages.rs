@@ -7,6 +7,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::types::TenantId;
+use crate::wire::attention::PageOptions;
 use crate::wire::chat::{AnswerHead, KIND_MESSAGE, Query};
 use crate::wire::codec::Reader;
 use crate::wire::global::{Entry, GlobalQuery};
@@ -103,6 +104,7 @@ impl CountedPages {
 
 fn subject_of(query: &[u8]) -> Option<Subject<'_>> {
     let (asker, query) = Asker::split(query);
+    let (_, query) = PageOptions::split(query);
     let user = asker?.user;
     match (Query::decode(query), GlobalQuery::decode(query)) {
         (Ok(Query::History { tenant, room, .. }), _) => Some(Subject { tenant, room, user }),

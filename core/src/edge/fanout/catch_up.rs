@@ -7,6 +7,7 @@ use crate::edge::cursors::{CATCH_UP, Subscription, SubscriptionState};
 use crate::edge::upstream::{Answer, NewRead, Purpose, Question};
 use crate::errors::ErrorCode;
 use crate::types::ConnectionId;
+use crate::wire::attention::PageMarks;
 use crate::wire::chat::{AnswerHead, Query};
 use crate::wire::filter::FilterKey;
 
@@ -173,10 +174,12 @@ impl Fanout<'_> {
 
     /// Delivers a page's entries from `next` on. Returns the sequence after them.
     fn deliver_page(&mut self, connection: ConnectionId, at: usize, mut next: u64, page: &Answer<'_>) -> u64 {
+        let marks = PageMarks::find(page.items.clone(), page.head.count).unwrap_or_default();
         for entry in page.entries() {
             let Some(subscription) = self.connections.subscription(connection, at) else { break };
             if entry.seq == next && concerns(subscription.thread, &entry) && subscription.admit(&entry) {
-                let push = Push::event(self.upstream.id, &entry, subscription.counted());
+                let is_mentioned = marks.of(entry.seq).is_mentioned;
+                let push = Push::event(self.upstream.id, &entry, subscription.counted(), is_mentioned);
                 self.connections.push(self.env, connection, entry.room, push);
                 self.env.stats.deliveries += 1;
             }

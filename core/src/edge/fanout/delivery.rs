@@ -15,9 +15,11 @@ use crate::edge::connections::share;
 use crate::edge::cursors::{SubscriptionState, is_minor};
 use crate::pool::SharedBuffer;
 use crate::types::ConnectionId;
+use crate::wire::attention::{AttentionEvent, Mentioned};
 use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE};
 use crate::wire::codec::Reader;
 use crate::wire::global::Entry;
+use crate::wire::people::PersonEvent;
 use crate::wire::rooms::ShardEvent;
 
 /// The largest encoded burst: a buffer of the class for the largest message.
@@ -34,10 +36,19 @@ type EntryBuffers = [Option<SharedBuffer>; Format::SHARED];
 #[derive(Debug, Default)]
 struct Encoded {
     single: EntryBuffers,
+    /// The users whom a single entry mentions, and the buffers for them.
+    mentioned: Option<Mentioned>,
+    marked: EntryBuffers,
     /// `Some(None)` if the burst has found no buffer.
     burst: [Option<Option<SharedBuffer>>; Format::SHARED],
     /// For the subscribers that get the burst entry by entry.
     parts: Vec<EntryBuffers>,
+}
+
+/// The users whom an entry mentions, and its buffers for them.
+struct Marked<'a> {
+    users: &'a Mentioned,
+    buffers: &'a mut EntryBuffers,
 }
 
 /// Entries of one room that wait for a pass. Their bursts may span ops.
@@ -61,7 +72,16 @@ impl QueuedEntries {
         self.size
     }
 
-    pub(super) fn push(&mut self, entry: &Entry<'_>, op: u64, burst_max: usize) {
+    pub(super) fn push(
+        &mut self,
+        entry: &Entry<'_>,
+        mentioned: Option<&Mentioned>,
+        op: u64,
+        burst_max: usize,
+    ) {
+        if let Some(mentioned) = mentioned {
+            mentioned.encode(entry.tenant, entry.room, &mut self.bytes);
+        }
         entry.encode(&mut self.bytes).expect("a Vec is never full");
         self.size += push_size(entry);
         self.op = op;
@@ -96,28 +116,35 @@ impl Fanout<'_> {
         let Some(at) = self.rooms.find_on(self.upstream.id, first.tenant, first.room) else {
             return Vec::new();
         };
-        let burst = take_burst(first, events, self.burst_max());
+        let mentioned = self.rooms.get_mut(at).expect("found").mentioned.take();
+        let mentioned = mentioned.as_deref().filter(|it| it.epoch == first.epoch && it.seq == first.seq);
+
+        let burst =
+            if mentioned.is_some() { Vec::new() } else { take_burst(first, events, self.burst_max()) };
         let entries = if burst.is_empty() { core::slice::from_ref(&first) } else { &burst[..] };
         let room = self.rooms.get_mut(at).expect("found");
         room.see(burst.last().unwrap_or(&first));
 
         if room.summaries.is_none() {
-            self.deliver_to_all(at, entries, op);
+            self.deliver_to_all(at, entries, mentioned, op);
             return burst;
         }
         for part in entries.chunk_by(|one, next| is_minor(one) == is_minor(next)) {
             if !self.summarize(at, part, op) {
-                self.deliver_to_all(at, part, op);
+                self.deliver_to_all(at, part, mentioned, op);
             }
         }
         burst
     }
 
-    fn deliver_to_all(&mut self, at: usize, entries: &[Entry<'_>], op: u64) {
+    fn deliver_to_all(&mut self, at: usize, entries: &[Entry<'_>], mentioned: Option<&Mentioned>, op: u64) {
         if self.is_sliced(at) {
-            entries.iter().for_each(|entry| self.queue_entry(at, entry, op));
+            entries.iter().for_each(|entry| self.queue_entry(at, entry, mentioned, op));
         } else {
-            self.visit_all(at, |fanout, to| fanout.deliver_to(at, to, entries, op, &mut Encoded::default()));
+            self.visit_all(at, |fanout, to| {
+                let mut encoded = Encoded { mentioned: mentioned.cloned(), ..Encoded::default() };
+                fanout.deliver_to(at, to, entries, op, &mut encoded);
+            });
         }
     }
 
@@ -149,12 +176,17 @@ impl Fanout<'_> {
         let mut reader = Reader::new(&queued.bytes);
         let mut index = 0;
         while !reader.is_empty() {
+            let mentioned = take_mentions(&mut reader);
             let first = Entry::decode(&mut reader).expect("this edge encoded it");
-            let burst = take_burst(first, &mut reader, queued.burst_max);
+            let burst = if mentioned.is_some() {
+                Vec::new()
+            } else {
+                take_burst(first, &mut reader, queued.burst_max)
+            };
             let entries = if burst.is_empty() { core::slice::from_ref(&first) } else { &burst[..] };
 
             if index == queued.encoded.len() {
-                queued.encoded.push(Encoded::default());
+                queued.encoded.push(Encoded { mentioned, ..Encoded::default() });
             }
             self.deliver_to(at, to, entries, queued.op, &mut queued.encoded[index]);
             index += 1;
@@ -171,11 +203,13 @@ impl Fanout<'_> {
         encoded: &mut Encoded,
     ) {
         if let [entry] = entries {
-            self.deliver(at, to, entry, op, &mut encoded.single);
+            let marked =
+                encoded.mentioned.as_ref().map(|users| Marked { users, buffers: &mut encoded.marked });
+            self.deliver(at, to, entry, op, &mut encoded.single, marked);
         } else if !self.deliver_burst(at, to, entries, op, &mut encoded.burst) {
             encoded.parts.resize_with(entries.len(), EntryBuffers::default);
             for (entry, buffers) in entries.iter().zip(&mut encoded.parts) {
-                self.deliver(at, to, entry, op, buffers);
+                self.deliver(at, to, entry, op, buffers, None);
             }
         }
     }
@@ -240,6 +274,7 @@ impl Fanout<'_> {
         message: &Entry<'_>,
         op: u64,
         encoded: &mut EntryBuffers,
+        mut marked: Option<Marked<'_>>,
     ) {
         let room = self.rooms.get(at).expect("it has subscribers");
         let shard = self.upstream.id;
@@ -247,6 +282,8 @@ impl Fanout<'_> {
         for connection in to {
             let Some(mut client) = self.connections.get_mut(connection) else { continue };
             let (format, queued) = (client.format(), client.queued());
+            let marked =
+                marked.as_mut().filter(|it| client.user().is_some_and(|user| it.users.includes(&user.name)));
             let Some(subscription) = client.subscription(at) else { continue };
             room.skip_minor(subscription);
             let (position, cursor) = ((message.epoch, message.seq), (subscription.epoch, subscription.next));
@@ -261,9 +298,18 @@ impl Fanout<'_> {
 
             let counted = counted_in_id(subscription, format);
             let mut unshared = None;
-            let slot = if counted.is_some() { &mut unshared } else { &mut encoded[format.index()] };
+            let is_mentioned = marked.is_some();
+            let slot = match marked {
+                _ if counted.is_some() => &mut unshared,
+                Some(marked) => &mut marked.buffers[format.index()],
+                None => &mut encoded[format.index()],
+            };
             if slot.is_none() {
-                let frame = self.env.encoder.push(format, message.room, Push::event(shard, message, counted));
+                let frame = self.env.encoder.push(
+                    format,
+                    message.room,
+                    Push::event(shard, message, counted, is_mentioned),
+                );
                 *slot = share(frame, &self.env.pool);
                 self.env.is_short |= slot.is_none();
             }
@@ -296,6 +342,14 @@ pub(super) fn concerns(thread: u64, entry: &Entry<'_>) -> bool {
 /// The estimated bytes of an entry's push.
 fn push_size(entry: &Entry<'_>) -> usize {
     ENVELOPE + entry.origin.map_or(0, |_| ORIGIN) + entry.room.len() + entry.author.len() + entry.body.len()
+}
+
+/// The mentions that precede a queued entry, which is then in no burst.
+fn take_mentions(queued: &mut Reader<'_>) -> Option<Mentioned> {
+    let event =
+        PersonEvent::is_next(queued).then(|| PersonEvent::decode(queued).expect("this edge encoded it"))?;
+    let AttentionEvent::Mentioned { mentioned, .. } = AttentionEvent::of(&event)? else { return None };
+    Some(mentioned)
 }
 
 /// `first` and the messages that follow it in its room, of about `most` bytes together. Empty if none follows, so that a

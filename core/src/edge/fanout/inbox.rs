@@ -26,6 +26,7 @@ use crate::edge::env::Env;
 use crate::edge::upstream::{Answer, Interest, NewRead, Purpose, Question, Upstream};
 use crate::io::Transport;
 use crate::types::{ConnectionId, Instant, TenantId};
+use crate::wire::attention::Mentioned;
 use crate::wire::filter::FilterKey;
 use crate::wire::people::{Badge, News, PersonEvent, PersonId, Personal, person_id};
 use crate::wire::rooms::{Asker, Membership, Role, RoomQuery, ShardEvent, fingerprint};
@@ -281,6 +282,32 @@ impl Inboxes {
     /// `None` if no connected user has a row in the room.
     pub(super) fn trail_mut(&mut self, tenant: TenantId, room: &str) -> Option<&mut Option<Box<Trail>>> {
         Some(&mut self.tenants.get_mut(&tenant)?.rooms.get_mut(room)?.trail)
+    }
+
+    pub(crate) fn connections_of(&self, tenant: TenantId, user: &str) -> Vec<ConnectionId> {
+        let inbox = self.tenants.get(&tenant).and_then(|it| it.users.get(user));
+        inbox.map(|it| it.connections.clone()).unwrap_or_default()
+    }
+
+    /// Counts a new message that mentions its whole room. The message's own event then causes the pushes.
+    pub(crate) fn count_room_mention(
+        &mut self,
+        tenant: TenantId,
+        room: &str,
+        mentioned: &Mentioned,
+        op: u64,
+    ) {
+        let is_new = mentioned.all_but != 0 && mentioned.seq == mentioned.message;
+        let Some(tenant) = self.tenants.get_mut(&tenant).filter(|_| is_new) else { return };
+        self.floor = op;
+
+        let Some(watched) = tenant.rooms.get(room) else { return };
+        for user in watched.users.iter().filter(|user| mentioned.includes(user)) {
+            let own = tenant.users.get_mut(user).and_then(|inbox| inbox.rooms.get_mut(room));
+            if let Some(own) = own.filter(|own| own.op <= op) {
+                own.personal.get_or_insert_default().set_mention(mentioned.message, true);
+            }
+        }
     }
 
     pub(crate) fn is_blocked(&self, user: &User, room: &str) -> bool {

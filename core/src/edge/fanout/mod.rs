@@ -5,6 +5,7 @@
 //! client receives (H52, H53).
 
 mod access;
+mod attention;
 mod catch_up;
 mod delivery;
 mod inbox;

@@ -15,6 +15,7 @@ use super::rooms::Rooms;
 use super::signals::QueuedSignals;
 use crate::edge::env::TracedSlice;
 use crate::types::{ConnectionId, Instant, ShardId};
+use crate::wire::attention::Mentioned;
 use crate::wire::global::Entry;
 
 /// The batches that each room may have, whatever the other rooms have.
@@ -138,7 +139,13 @@ impl Fanout<'_> {
         self.rooms.get_mut(at).expect("a delivery removes no room").subscribers = subscribers;
     }
 
-    pub(super) fn queue_entry(&mut self, at: usize, entry: &Entry<'_>, op: u64) {
+    pub(super) fn queue_entry(
+        &mut self,
+        at: usize,
+        entry: &Entry<'_>,
+        mentioned: Option<&Mentioned>,
+        op: u64,
+    ) {
         let burst_max = self.burst_max();
         let batch_max = self.batch_max();
         let entries = &mut self.open_batch(at).entries;
@@ -146,7 +153,7 @@ impl Fanout<'_> {
             // The room is overloaded. Each subscriber finds the gap in its slice, and catches up from history.
             *entries = QueuedEntries::default();
         }
-        entries.push(entry, op, burst_max);
+        entries.push(entry, mentioned, op, burst_max);
     }
 
     /// The batch that takes a room's next output. An overloaded room gets no further batch, so its last one may be full.

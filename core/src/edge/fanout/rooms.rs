@@ -15,6 +15,7 @@ use super::summaries::{Summaries, SummaryTimers};
 use crate::edge::connections::Connection;
 use crate::edge::cursors::Subscription;
 use crate::types::{ConnectionId, ShardId, TenantId};
+use crate::wire::attention::Mentioned;
 use crate::wire::chat::MessageEvent;
 use crate::wire::filter::FilterKey;
 
@@ -34,6 +35,8 @@ pub(crate) struct Room {
     pub(super) summaries: Option<Box<Summaries>>,
     /// It exists once a subscriber has asked for them.
     pub(super) markers: Option<Box<MarkerLog>>,
+    /// The users whom its next entry mentions.
+    pub(super) mentioned: Option<Box<Mentioned>>,
     /// It exists once the room has had more subscribers than one slice.
     pub(super) queue: Option<Box<RoomQueue>>,
     pub(super) trail: Option<Trail>,
@@ -129,6 +132,7 @@ impl Rooms {
             presence_followers: 0,
             summaries: None,
             markers: None,
+            mentioned: None,
             queue: None,
             trail: None,
         };

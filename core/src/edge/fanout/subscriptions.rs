@@ -73,7 +73,11 @@ impl Fanout<'_> {
             state: SubscriptionState::Opening { id: to.id, epoch, limit },
             live_since: self.env.now.mono,
             asked: false,
-            presence: PresenceCursor { mode: options.presence, ..PresenceCursor::default() },
+            presence: PresenceCursor {
+                mode: options.presence,
+                is_background: options.is_background,
+                ..PresenceCursor::default()
+            },
             markers: options.wants_markers.then(|| self.rooms.follow_markers(room)),
             summary,
             epoch: 0,

@@ -42,6 +42,12 @@ pub(crate) fn refusal_of_write(error: ErrorCode, outcome: &Outcome, action: &Act
         (ErrorCode::AttachmentUnknown, Action::Entry(_, Change::RemoveFile(_))) => {
             Some("the message has no such file or, in a global room, was sent in another region")
         }
+        (ErrorCode::Forbidden, Action::Plain(ChatCommand::Publish(_))) if seq > 0 => {
+            return Refusal::because(
+                error,
+                "mentioning the room needs a moderator, an owner or a server token",
+            );
+        }
         (ErrorCode::Forbidden, _) => missing_role(action),
         (ErrorCode::EpochMismatch, _) => Some(OTHER_EPOCH),
         (ErrorCode::MessageLimit, Action::Entry(_, Change::Edit { .. })) => {

@@ -9,6 +9,7 @@ use super::Call;
 use crate::edge::api::{Consistency, HistoryPage, HistoryRange, PAGE_MAX, Refusal, Reply, Served};
 use crate::edge::upstream::{Answer, Purpose, Question};
 use crate::errors::ErrorCode;
+use crate::wire::attention::{PageMarks, PageOptions};
 use crate::wire::chat::Query;
 use crate::wire::global::{Entry, GlobalQuery, Order};
 use crate::wire::page::PageQuery;
@@ -16,7 +17,11 @@ use crate::wire::rooms::Annotation;
 
 impl Call<'_> {
     pub(crate) fn history(&mut self, range: HistoryRange, read: &Consistency) -> Served {
-        let (HistoryRange { thread, span, limit, is_current, order }, to) = (range, self.to);
+        let HistoryRange { thread, span, limit, is_current, order, options } = range;
+        if options != PageOptions::default() {
+            self.require_attention()?;
+        }
+
         let query =
             PageQuery { tenant: self.user.tenant, room: self.room, thread, span, limit: limit.max(1) };
         // An earlier release has no global rooms, and does not know the query.
@@ -29,7 +34,14 @@ impl Call<'_> {
         } else {
             Question::Chat(Query::Page(query))
         };
-        let purpose = Purpose::History { to, thread, is_current, is_merged, epoch: self.conditions.epoch };
+        let purpose = Purpose::History {
+            to: self.to,
+            thread,
+            is_current,
+            is_merged,
+            options,
+            epoch: self.conditions.epoch,
+        };
         let mut read = self.read(purpose, question, read);
         read.asker.iter_mut().for_each(|asker| asker.wants_annotations = is_current);
         self.ask(read)
@@ -39,6 +51,7 @@ impl Call<'_> {
         &mut self,
         thread: u64,
         [is_current, is_merged]: [bool; 2],
+        options: PageOptions,
         answer: Answer<'_>,
     ) -> Served {
         if let Err(refusal @ Refusal { error: ErrorCode::EpochMismatch, .. }) = self.check_answer(&answer) {
@@ -51,6 +64,8 @@ impl Call<'_> {
             let is_zero = error == ErrorCode::PositionGone && first == 1;
             return Err(Refusal { cause: is_zero.then_some("positions begin at 1"), ..refusal });
         }
+
+        let marks = PageMarks::find(items.clone(), head.count).unwrap_or_default();
         let mut messages = Vec::with_capacity(head.count.min(PAGE_MAX) as usize);
         while messages.len() < head.count as usize
             && let Ok(message) = Entry::decode(&mut items)
@@ -75,6 +90,8 @@ impl Call<'_> {
             messages: &messages,
             annotations,
             is_merged,
+            omits_replies: options.omits_replies,
+            marks: &marks,
             at,
         }))
     }

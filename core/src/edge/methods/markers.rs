@@ -4,6 +4,7 @@ use super::Call;
 use crate::edge::api::{Consistency, Served};
 use crate::edge::upstream::{Answer, Question, Step, Waiter, Waiting};
 use crate::errors::ErrorCode;
+use crate::wire::people::PersonChange;
 use crate::wire::rooms::{Action, FeedCounts, Guard, Marker, RoomQuery, UnresolvedMarker};
 
 impl Call<'_> {
@@ -45,6 +46,11 @@ impl Call<'_> {
             self.upstream.session.defer(Waiter { connection: self.to.connection, id: self.to.id, what });
         }
         Ok(())
+    }
+
+    pub(crate) fn mark_thread_read(&mut self, thread: u64, seq: Option<u64>) -> Served {
+        self.require_attention()?;
+        self.submit(Action::Person(self.subject(), PersonChange::ReadThread { thread, seq }), self.guard())
     }
 
     /// Asks a replica for the counts of a marker that the shard does not resolve.

@@ -21,13 +21,17 @@ impl Call<'_> {
         message: NewMessage<'_>,
         [mentions, attachments]: [Option<&[u8]>; 2],
     ) -> Served {
-        let NewMessage { key, parent, expect_seq, body, content_type } = message;
+        let NewMessage { key, parent, expect_seq, body, content_type, mentions_room } = message;
+        if mentions_room {
+            self.require_attention()?;
+        }
+
         self.check_size(body)?;
         let key = self.key(key);
         let publish = Publish { expect_seq, content_type, body, ..self.entry(key, KIND_MESSAGE, parent) };
         self.submit(
             Action::Plain(ChatCommand::Publish(publish)),
-            Guard { mentions, attachments, ..self.guard() },
+            Guard { mentions, mentions_room, attachments, ..self.guard() },
         )
     }
 

@@ -41,6 +41,7 @@ use crate::edge::codec::documents;
 use crate::errors::ErrorCode;
 use crate::types::ShardId;
 use crate::wire::chat::{JSON, Key, Outcome, Publish, Query};
+use crate::wire::people::PersonChange;
 use crate::wire::rooms::{Action, Change, Finding, Guard, Subject};
 
 /// Maximum bytes of a request that creates a room, without the members and the body.
@@ -145,6 +146,10 @@ impl<'a> Call<'a> {
     /// Adds the key of a command without an entry. An earlier release ignores it, as it always has.
     fn with_key(&self, guard: Guard<'static>, key: Option<Key>) -> Guard<'static> {
         Guard { key: key.filter(|_| self.upstream.support.rules().guards), ..guard }
+    }
+
+    fn require_attention(&self) -> Result<(), ErrorCode> {
+        if self.upstream.support.rules().attention { Ok(()) } else { Err(ErrorCode::UpgradePending) }
     }
 
     /// The client's conditions.
@@ -314,19 +319,28 @@ impl<'a> Call<'a> {
     }
 }
 
-/// The reply to a write that has succeeded. Few need the command's `room`, which must be decoded.
+/// The reply to a write that has succeeded. Few need the command's `action`, which must be decoded.
 pub(crate) fn reply_to_write<'a>(
     method: Method,
     shard: ShardId,
     outcome: &'a Outcome,
-    room: impl FnOnce() -> &'a str,
+    action: impl Fn() -> Option<Action<'a>>,
 ) -> Reply<'a> {
+    let room = || action().map_or("", |action| action.subject().room);
     let (Outcome { epoch, seq, time, duplicate, .. }, at) = (*outcome, ShardOp(shard, outcome.op));
     match method {
         Method::RoomOpen => Reply::RoomHead(shard, outcome),
         Method::RoomCreate | Method::DirectOpen => Reply::Created { room: room(), epoch, head: seq, at },
         Method::RoomDelete => Reply::Deleted { room: room(), epoch, at, duplicate },
-        Method::Read => Reply::Marker { room: room(), seq, unread: time, index: outcome.index, at },
+        Method::Read => {
+            let action = action().expect("a marker has one command");
+            let thread = if let Action::Person(_, PersonChange::ReadThread { thread, .. }) = action {
+                thread
+            } else {
+                0
+            };
+            Reply::Marker { room: action.subject().room, thread, seq, unread: time, index: outcome.index, at }
+        }
         Method::Import => global::imported(room(), outcome, at),
         Method::Confirm
         | Method::UserSet

@@ -32,6 +32,10 @@ impl Call<'_> {
             PeopleRequest::Inbox { hiding, is_silenced } => {
                 (own, PersonChange::Inbox { hiding, is_silenced }, None)
             }
+            PeopleRequest::Notify { hiding, level } => {
+                self.require_attention()?;
+                (own, PersonChange::Notify { hiding, level }, None)
+            }
             PeopleRequest::SetProfile { ref user, ref texts } => (
                 user.as_deref().unwrap_or(own),
                 PersonChange::Profile(texts.each_ref().map(Option::as_deref)),

@@ -119,12 +119,13 @@ impl Edge {
                     Call { conditions, ..self.call(shard, to, &user, &room) }.resume(step, answer)
                 }
             },
-            (_, Purpose::History { thread, is_current, is_merged, epoch, .. }) => {
+            (_, Purpose::History { thread, is_current, is_merged, options, epoch, .. }) => {
                 let (user, conditions) =
                     (self.connections.user(connection)?, Conditions { epoch, ..Conditions::default() });
                 Call { conditions, ..self.call(shard, to, &user, "") }.send_history(
                     thread,
                     [is_current, is_merged],
+                    options,
                     answer,
                 )
             }
@@ -151,6 +152,7 @@ impl Edge {
             (Purpose::Webhook(hook, it), answer) => {
                 self.sender(shard).on_answer(hook, it, &read.query, answer);
             }
+            (Purpose::Authors(sender, number), answer) => self.on_authors(sender, number, answer),
             (Purpose::Changes(id), answer) => self.on_changes(id, shard, answer),
             (Purpose::Comparison(number), answer) => self.comparer().on_answer(number, answer),
             (Purpose::Deletions, answer) => self.deleter().on_list(shard, answer),
@@ -180,11 +182,15 @@ impl Edge {
             self.deleter().list_soon(shard);
         }
         let Shard { upstream, inboxes, .. } = self.shards.get_mut(shard);
+        let had_attention = upstream.support.rules().attention;
         if upstream.support.on_page(from, &head, commit, self.env.now.mono) {
             if upstream.support.has_members() {
                 inboxes.reload();
             }
             self.shards.update_filter(&self.env, &self.rooms, shard);
+        }
+        if !had_attention {
+            self.fanout(shard).report_background();
         }
     }
 }

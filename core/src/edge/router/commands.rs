@@ -103,6 +103,7 @@ impl Edge {
             Request::Members(page, read) => call.member_page(page, &read),
             Request::Presence { page, read } => call.presence(page, &read),
             Request::Read { seq } => self.mark_read(shard, to, user, room, command.conditions, seq),
+            Request::ReadThread { thread, seq } => call.mark_thread_read(thread, seq),
             Request::Revoke { user, key } => call.revoke(user.as_deref(), key),
             Request::Status => {
                 let features = self.features(user);
@@ -110,7 +111,9 @@ impl Edge {
             }
             Request::Rooms(range, read) => self.list_rooms(to, user, range, &read),
             Request::Changes(range) => self.begin_poll(to, user, &range),
-            Request::Subscribe { .. } | Request::Unsubscribe if is_http(call.connections) => {
+            Request::Subscribe { .. } | Request::Unsubscribe | Request::Attention { .. }
+                if is_http(call.connections) =>
+            {
                 Err(Refusal::because(
                     ErrorCode::Unsupported,
                     "a subscription needs a WebSocket or an event stream",
@@ -121,6 +124,7 @@ impl Edge {
                 self.fanout(shard).subscribe(to, room, NewSubscription { since, options, check })
             }
             Request::Unsubscribe => self.fanout(shard).leave(to, room),
+            Request::Attention { is_background } => self.fanout(shard).set_attention(to, room, is_background),
             Request::Signal { body } => self.signal(shard, to, user, room, body),
             Request::Refresh { token } => self.refresh(to, user, &token),
             Request::Whoami => self.identify(to, user),

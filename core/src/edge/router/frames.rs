@@ -15,6 +15,7 @@ use crate::edge::upstream::{Answered, Received, Waiter, Waiting};
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, Transport};
 use crate::types::{Address, ConnectionId, ReplicaId, ShardId};
+use crate::wire::attention::AttentionEvent;
 use crate::wire::chat::{Command as ChatCommand, Outcome, Publish, RoomEvent};
 use crate::wire::codec::Reader;
 use crate::wire::entry::REQUEST_HEADER;
@@ -168,7 +169,7 @@ impl Edge {
                 None | Some(ErrorCode::QuotaExceeded),
             ) => self.answer_upload(shard, ReplyTo { connection, id, method }, &action(), outcome),
             (Waiting::Reply(method), None) => {
-                let reply = reply_to_write(method, shard, outcome, || action().subject().room);
+                let reply = reply_to_write(method, shard, outcome, || Some(action()));
                 self.reply(ReplyTo { connection, id, method }, &reply)
             }
             (_, Some(error)) => match (error, action()) {
@@ -195,7 +196,8 @@ impl Edge {
         let Guarded { guard, command, .. } =
             Guarded::decode(&mut encoded.clone()).expect("this edge encoded it");
         let Action::Read(subject, marker) = command.action else {
-            unreachable!("`read` has no other command")
+            // A thread's marker needs no counts.
+            return self.on_outcome(shard, waiter, outcome, encoded);
         };
         let seq = match (marker.as_unresolved(), guard) {
             (Some(unresolved), _) => unresolved.seq,
@@ -292,7 +294,10 @@ impl Edge {
                 let Ok(event) = PersonEvent::decode(&mut reader) else { return self.env.stats.ignored += 1 };
                 let Shard { upstream, inboxes, .. } = self.shards.get_mut(shard);
                 upstream.support.note_personal_data();
-                inboxes.apply_personal(event, op);
+                match AttentionEvent::of(&event) {
+                    Some(it) => self.on_attention(shard, event.tenant, it, op),
+                    None => inboxes.apply_personal(event, op),
+                }
                 continue;
             }
             if ShardEvent::is_next(&reader)

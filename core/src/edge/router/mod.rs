@@ -14,6 +14,7 @@
 
 mod answers;
 mod attachments;
+mod attention;
 mod changes;
 mod clients;
 mod commands;

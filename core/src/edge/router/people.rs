@@ -112,7 +112,7 @@ impl Edge {
         client.floors.raise(shard, outcome.op);
         let served = match outcome.error {
             None => self
-                .reply(ReplyTo { connection, id, method }, &reply_to_write(method, shard, &outcome, || "")),
+                .reply(ReplyTo { connection, id, method }, &reply_to_write(method, shard, &outcome, || None)),
             // Other errors would say that the command had no effect.
             Some(_) => Err(Refusal::because(
                 ErrorCode::OutcomeUnknown,

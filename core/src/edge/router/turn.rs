@@ -79,6 +79,7 @@ impl Edge {
         self.fanout(shard).deliver_signals(&batches);
         self.fanout(shard).report_rest();
         self.sender(shard).run();
+        self.ask_for_authors(shard);
         self.shards.get_mut(shard).upstream.send_requests(&mut self.env);
 
         let revoked = self.shards.get_mut(shard).upstream.session.take_revoked_waiters();

@@ -6,8 +6,9 @@ use alloc::vec::Vec;
 
 use crate::edge::api::{Conditions, Mentions, MessageFile, Method, NewDownload, Reaction, ReplyTo};
 use crate::edge::auth::User;
-use crate::types::{ConnectionId, Instant, TenantId};
+use crate::types::{ConnectionId, Instant, ShardId, TenantId};
 use crate::wire::attachments::AttachmentId;
+use crate::wire::attention::PageOptions;
 use crate::wire::chat::Key;
 use crate::wire::people::Place;
 use crate::wire::receipt::Attestation;
@@ -64,6 +65,7 @@ pub(crate) enum Purpose {
         thread: u64,
         is_current: bool,
         is_merged: bool,
+        options: PageOptions,
         epoch: Option<u64>,
     },
     /// A command that is [`Held`], or else `presence`.
@@ -104,6 +106,8 @@ pub(crate) enum Purpose {
     },
     /// A read for the webhook with this number.
     Webhook(u32, WebhookRead),
+    /// The names of authors, which the sender of this shard's webhooks wants under this number.
+    Authors(ShardId, u64),
     /// Learns the shard's commit number for the suspended reads.
     Barrier,
 }

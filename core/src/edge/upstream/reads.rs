@@ -360,7 +360,11 @@ impl Upstream {
         let size = QUERY_FIELDS + texts;
         let draft = if size > QUERY { env.pool.draft_of_plenty(size) } else { self.pool.draft(QUERY) };
         let mut draft = draft.ok_or(ErrorCode::Overloaded)?;
-        let encoded = asker.map_or(Ok(()), |asker| asker.encode(&mut draft)).and_then(|()| match question {
+        let mut prefix = asker.map_or(Ok(()), |asker| asker.encode(&mut draft));
+        if let Purpose::History { options, .. } = purpose {
+            prefix = prefix.and_then(|()| options.encode(&mut draft));
+        }
+        let encoded = prefix.and_then(|()| match question {
             Question::Chat(query) => query.encode(&mut draft),
             Question::Presence(query) => query.encode(&mut draft),
             Question::Rooms(query) => query.encode(&mut draft),
@@ -387,7 +391,8 @@ impl Upstream {
             is_in_window: purpose.is_windowed(),
             has_overtaken: false,
             split: match (question, purpose) {
-                (Question::Chat(_) | Question::Presence(_), _) | (_, Purpose::Webhook(..)) => None,
+                (Question::Chat(_) | Question::Presence(_), _)
+                | (_, Purpose::Webhook(..) | Purpose::Authors(..)) => None,
                 _ => listed_tenant(draft.bytes())
                     .map(|tenant| (tenant, env.routing.splits().last(tenant, self.id))),
             },

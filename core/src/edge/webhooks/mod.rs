@@ -13,6 +13,7 @@
 //! | `sending` | the rooms' reads and deliveries |
 //! | `throttle` | the pauses that a receiver causes |
 
+mod authors;
 mod backlog;
 mod control;
 mod failures;
@@ -27,6 +28,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use self::authors::{AuthorRead, AuthorReads};
 use self::backlog::Backlog;
 use self::control::Control;
 pub(crate) use self::throttle::Refused;
@@ -134,6 +136,7 @@ pub(crate) struct ShardWebhooks {
     /// The webhook, room and event of each delivery that has not ended, by ticket. The event goes with its backlog.
     in_flight: BTreeMap<u64, (u32, Arc<str>, Option<Event>)>,
     ended: Vec<(u64, Result<(), Refused>)>,
+    author_reads: AuthorReads,
 }
 
 #[derive(Debug)]
@@ -151,6 +154,10 @@ struct Hook {
 impl ShardWebhooks {
     fn backlog(&mut self, hook: u32) -> Option<&mut Backlog> {
         self.hooks.get_mut(&hook)?.backlog.as_mut()
+    }
+
+    pub(crate) fn next_author_read(&mut self) -> Option<AuthorRead> {
+        self.author_reads.unsent.pop()
     }
 
     pub(crate) fn has_hooks(&self) -> bool {

@@ -4,12 +4,14 @@
 //! dropped and read again after an erasure, a deletion, a gap in the feed or a failed attempt, and when it gets old.
 
 use alloc::collections::VecDeque;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Webhook;
-use crate::edge::codec::documents;
+use super::authors::Authors;
+use crate::edge::codec::documents::{self, Notification};
 use crate::types::{Instant, ShardId};
 use crate::wire::chat::{KIND_MESSAGE, MessageEvent, Thread};
 use crate::wire::global;
@@ -80,6 +82,10 @@ pub(super) struct Offline {
     /// The times of the entries that the recipients' sets stand for. It is empty before release 3.
     pub(super) times: Vec<u64>,
     pub(super) is_truncated: bool,
+    pub(super) title: String,
+    pub(super) authors: Authors,
+    /// The op that it is from. A later erasure may have removed the title.
+    pub(super) op: u64,
     /// The op that created their room. An entry from before it belongs to a deleted room of the same name.
     pub(super) epoch: u64,
     /// Before release 3: it was read after the entries before this time were committed.
@@ -90,6 +96,28 @@ pub(super) struct Offline {
 }
 
 impl Offline {
+    pub(super) fn notification(&self, entry: &Entry) -> Notification<'_> {
+        let Some(bit) = self.bit_of(entry.event) else { return Notification::default() };
+        let mut offline = Vec::new();
+        let mut notification = Notification {
+            is_truncated: self.is_truncated,
+            room_title: &self.title,
+            author_name: self.authors.name_of(&entry.author),
+            ..Notification::default()
+        };
+
+        for (user, it) in &self.members {
+            if it.is_room() {
+                notification.mentions_room |= it.blocked & bit != 0 && !entry.is_erased;
+            } else if it.mentioned & bit != 0 && !entry.is_erased {
+                notification.mentions.push(user);
+            } else if it.read < entry.event.seq && it.blocked & bit == 0 && *user != entry.author {
+                offline.push(&**user);
+            }
+        }
+        Notification { offline: Some(offline), ..notification }
+    }
+
     /// An entry's bit in the recipients' sets, if the list is for that entry.
     pub(super) fn bit_of(&self, event: Event) -> Option<u64> {
         let bit = self.times.binary_search(&event.time).ok().map(|at| 1 << at);
@@ -128,10 +156,15 @@ impl Room {
             let (since, limit) = self.replay.map_or((self.next_time, PAGE), |event| (event.time, 1));
             return self.behind.map(|floor| Ok(Task::ReadPage { since, floor, limit }));
         };
-        let is_fresh = |list: &Offline| now < list.next_read.max(list.read_at.after(OFFLINE_LIFETIME));
+        let is_fresh = |list: &Offline| {
+            let has_current_title = list.title.is_empty() || list.op >= self.removed_at;
+            has_current_title && now < list.next_read.max(list.read_at.after(OFFLINE_LIFETIME))
+        };
         Some(match &self.offline {
             _ if !notified.contains(&event.kind) => Ok(Task::Deliver(event)),
-            Some(list) if list.bit_of(event).is_some() && is_fresh(list) => Ok(Task::Deliver(event)),
+            Some(list) if list.bit_of(event).is_some() && is_fresh(list) => {
+                list.authors.awaited_until(now).map_or(Ok(Task::Deliver(event)), Err)
+            }
             Some(list) if now < list.next_read => Err(list.next_read),
             _ => Ok(Task::ReadOffline),
         })

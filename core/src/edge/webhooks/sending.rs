@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use rand_chacha::rand_core::Rng as _;
 
+use super::authors::Authors;
 use super::room::{Offline, Task};
 use super::stream::PAUSE;
 use super::throttle::{PAUSE_MAX, Throttle};
@@ -81,7 +82,7 @@ impl Sender<'_> {
                 }
                 Task::ReadOffline => {
                     let state = backlog.room(room);
-                    let floor = state.queue.back().map_or(0, |entry| entry.place.0);
+                    let floor = state.queue.back().map_or(0, |entry| entry.place.0).max(state.removed_at);
                     let question = if has_people {
                         notices = state.notices();
                         Question::People(PeopleQuery::Recipients {
@@ -145,8 +146,16 @@ impl Sender<'_> {
             let included =
                 room.queue.iter().take_while(|entry| notices.is_empty() && entry.place.0 <= commit).last();
             let answered = notices.len().saturating_sub(head.thread[1] as usize);
+            let members: Vec<(Arc<str>, _)> =
+                core::iter::from_fn(next).map(|(user, it)| (user.into(), it)).collect();
+            let mut authors = Authors::of(&notices[..answered], now);
+            self.webhooks.author_reads.want(hook, config.tenant, name, &mut authors);
+
             room.offline = Some(Offline {
-                members: core::iter::from_fn(next).map(|(user, it)| (user.into(), it)).collect(),
+                title: members.iter().filter(|(_, it)| it.is_room()).map(|(piece, _)| &**piece).collect(),
+                members,
+                authors,
+                op: commit,
                 times: notices[..answered].iter().map(|notice| notice.time).collect(),
                 is_truncated: head.more,
                 epoch: head.epoch,
@@ -171,18 +180,10 @@ impl Sender<'_> {
             let room = backlog.room(&name);
             let entry = room.queue.front().expect("the step needs one");
             let list = room.offline.as_ref().filter(|list| list.epoch <= entry.place.0);
-            let (bit, mut unread, mut mentions) =
-                (list.and_then(|it| it.bit_of(event)).unwrap_or(0), Vec::new(), Vec::new());
-            for (user, it) in list.into_iter().flat_map(|list| &list.members) {
-                if it.mentioned & bit != 0 && !entry.is_erased {
-                    mentions.push(&**user);
-                } else if it.read < event.seq && it.blocked & bit == 0 && *user != entry.author {
-                    unread.push(&**user);
-                }
-            }
-            let offline =
-                (event.kind == KIND_MESSAGE).then(|| (unread, list.is_some_and(|it| it.is_truncated)));
-            let data = documents::webhook(&config.tenant_name, &name, &entry.json, offline, &mentions);
+            let mut notification = list.map(|it| it.notification(entry)).unwrap_or_default();
+            notification.offline =
+                (event.kind == KIND_MESSAGE).then_some(notification.offline.unwrap_or_default());
+            let data = documents::webhook(&config.tenant_name, &name, &entry.json, &notification);
             (data, (entry.place.0, entry.place.1.into()))
         };
         self.all.tickets += 1;

@@ -21,6 +21,8 @@ pub(crate) const IS_UNANNOUNCED: u8 = 2;
 pub(crate) const LACKS_MENTIONS: u8 = 4;
 /// The content of this item of state is the room's [identity](super::RoomIdentity).
 pub(super) const IS_IDENTITY: u8 = 8;
+/// This message mentions the whole room. Before release 4, a region ignores the flag.
+pub(crate) const MENTIONS_ALL: u8 = 64;
 /// The rank of what a room's creation has set. A role has it as its `number`, and a setting as its `code`.
 pub(crate) const INITIAL: u8 = 1;
 

@@ -9,7 +9,7 @@ mod requests;
 
 pub(crate) use self::batch::{
     Batch, BatchHead, Fact, Field, INITIAL, IS_ERASED, IS_UNANNOUNCED, Intent, Item, ItemHead, KIND_STATE,
-    LACKS_MENTIONS, PeerPosition, Place,
+    LACKS_MENTIONS, MENTIONS_ALL, PeerPosition, Place,
 };
 pub(crate) use self::entry::{Entry, EntryId, Provenance};
 pub(crate) use self::identity::RoomIdentity;

@@ -24,6 +24,18 @@ pub enum PersonChange<'a> {
         hiding: Option<Hiding>,
         is_silenced: Option<bool>,
     },
+    /// Like `Inbox`, with a level of notification.
+    #[doc(hidden)]
+    Notify {
+        hiding: Option<Hiding>,
+        level: Level,
+    },
+    /// Moves the user's marker in a thread, by default to the room's head.
+    #[doc(hidden)]
+    ReadThread {
+        thread: u64,
+        seq: Option<u64>,
+    },
     /// Revokes the user's tokens for `keep_s` seconds, removes the profile, and queues the rest.
     Delete {
         erases: bool,
@@ -47,6 +59,14 @@ pub enum Hiding {
     Off,
     On,
     UntilMessage,
+}
+
+/// The messages of which a room notifies a user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Level {
+    All,
+    Mentions,
+    Nothing,
 }
 
 /// How far a search for a user's data has come.
@@ -130,6 +150,15 @@ impl<'a> PersonChange<'a> {
                 put_optional(out, hiding.map(|it| it as u8), P::put_u8)?;
                 put_optional(out, is_silenced.map(u8::from), P::put_u8)
             }
+            Self::Notify { hiding, level } => {
+                out.put(&[30, level as u8])?;
+                put_optional(out, hiding.map(|it| it as u8), P::put_u8)
+            }
+            Self::ReadThread { thread, seq } => {
+                out.put_u8(31)?;
+                out.put_u64(thread)?;
+                put_optional(out, seq, P::put_u64)
+            }
             Self::Delete { erases, shards, keep_s } => {
                 out.put(&[4, erases.into()])?;
                 out.put(&shards.to_le_bytes())?;
@@ -165,6 +194,11 @@ impl<'a> PersonChange<'a> {
             7 => Self::Device(fields.array()?, DeviceChange::decode(fields)?),
             20 => Self::Repair(Repair::decode(fields)?),
             21 => Self::Backfill(fields.long()?),
+            30 => {
+                let level = [Level::All, Level::Mentions, Level::Nothing].get(usize::from(fields.u8()?));
+                Self::Notify { level: *level.ok_or(Malformed)?, hiding: optional(fields, hiding)? }
+            }
+            31 => Self::ReadThread { thread: fields.u64()?, seq: optional(fields, Reader::u64)? },
             _ => return Err(Malformed),
         })
     }

@@ -13,7 +13,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 pub use self::command::PersonChange;
-pub(crate) use self::command::{Deletion, Hiding, Place};
+pub(crate) use self::command::{Deletion, Hiding, Level, Place};
 pub(crate) use self::query::{AccountItem, Notice, PeopleQuery, Recipient, Search};
 use super::codec::{Malformed, Put, Reader};
 use super::entry::Digest;
@@ -25,7 +25,7 @@ use crate::types::TenantId;
 pub(crate) const PROFILE_MAX: [usize; 3] = [128, 512, META_MAX];
 /// Maximum users that a message mentions, and mentions of a user that a room keeps.
 pub(crate) const MENTIONS_MAX: usize = 50;
-const MENTIONS_KEPT: usize = 99;
+pub(crate) const MENTIONS_KEPT: usize = 99;
 /// The kind of a [`PersonEvent`].
 pub(super) const PERSON: u8 = 9;
 
@@ -59,6 +59,8 @@ pub(crate) struct Personal {
     /// The room is hidden while it has had fewer messages than this.
     pub(crate) hidden_below: u64,
     pub(crate) is_silenced: bool,
+    /// Unless the room is silenced, it notifies only of mentions.
+    pub(crate) only_mentions: bool,
     /// The other user of this direct room has blocked them.
     pub(crate) is_blocked: bool,
     /// The sequences of the last messages that mention them, in ascending order.
@@ -69,6 +71,8 @@ pub(crate) struct Personal {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Badge {
     pub(crate) mentions: u64,
+    pub(crate) first_mention: Option<u64>,
+    pub(crate) only_mentions: bool,
     pub(crate) is_hidden: bool,
     pub(crate) is_silenced: bool,
 }
@@ -78,7 +82,13 @@ impl Personal {
     pub(crate) fn badge(&self, state: &Membership) -> Badge {
         let passed = self.mentions.partition_point(|seq| *seq <= state.read || *seq < state.first);
         let mentions = (self.mentions.len() - passed) as u64;
-        Badge { mentions, is_hidden: state.ordinal < self.hidden_below, is_silenced: self.is_silenced }
+        Badge {
+            mentions,
+            first_mention: self.mentions.get(passed).copied(),
+            only_mentions: self.only_mentions,
+            is_hidden: state.ordinal < self.hidden_below,
+            is_silenced: self.is_silenced,
+        }
     }
 
     #[inline(never)]
@@ -96,7 +106,13 @@ impl Personal {
     #[inline(never)]
     pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), Full> {
         out.put_u64(self.hidden_below)?;
-        out.put(&[self.is_silenced.into(), self.is_blocked.into(), self.mentions.len() as u8])?;
+        let count = self.mentions.len() as u8 + u8::from(self.only_mentions);
+        out.put(&[self.is_silenced.into(), self.is_blocked.into(), count])?;
+
+        // An earlier edge takes this for a mention that has been read.
+        if self.only_mentions {
+            out.put_u64(0)?;
+        }
         self.mentions.iter().try_for_each(|seq| out.put_u64(*seq))
     }
 
@@ -107,7 +123,12 @@ impl Personal {
         for _ in 0..fields.u8()? {
             mentions.push(fields.u64()?);
         }
-        Ok(Self { hidden_below, is_silenced, is_blocked, mentions })
+
+        let only_mentions = mentions.first() == Some(&0);
+        if only_mentions {
+            mentions.remove(0);
+        }
+        Ok(Self { hidden_below, is_silenced, only_mentions, is_blocked, mentions })
     }
 }
 

@@ -199,6 +199,14 @@ pub(crate) struct Recipient {
 }
 
 impl Recipient {
+    /// An item about the room, which an earlier edge ignores. Its name is a piece of the title, and `blocked` has the
+    /// notices that mention the room.
+    pub(crate) const ROOM: Self = Self { read: u64::MAX, blocked: 0, mentioned: 0 };
+
+    pub(crate) fn is_room(&self) -> bool {
+        self.read == u64::MAX && self.mentioned == 0
+    }
+
     #[inline(never)]
     pub(crate) fn encode(&self, user: &str, out: &mut Vec<u8>) -> Result<(), Full> {
         out.put_short(user.as_bytes())?;

@@ -7,7 +7,7 @@ pub struct Command {
     pub acting_as: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(
         oneof = "command::Method",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 80, 81, 82"
+        tags = "5, 6, 7, 8, 9, 10, 60, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 80, 81, 82"
     )]
     pub method: ::core::option::Option<command::Method>,
 }
@@ -27,6 +27,8 @@ pub mod command {
         Subscribe(super::SubscribeRequest),
         #[prost(message, tag = "10")]
         Unsubscribe(super::UnsubscribeRequest),
+        #[prost(message, tag = "60")]
+        Attention(super::AttentionRequest),
         #[prost(message, tag = "11")]
         History(super::HistoryRequest),
         #[prost(message, tag = "12")]
@@ -125,7 +127,7 @@ pub struct Frame {
     pub id: u64,
     #[prost(
         oneof = "frame::Content",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 80, 81, 82"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 60, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 80, 81, 82"
     )]
     pub content: ::core::option::Option<frame::Content>,
 }
@@ -149,6 +151,8 @@ pub mod frame {
         Subscribe(super::Subscription),
         #[prost(message, tag = "10")]
         Unsubscribe(super::Empty),
+        #[prost(message, tag = "60")]
+        Attention(super::Empty),
         #[prost(message, tag = "11")]
         History(super::Page),
         #[prost(message, tag = "12")]
@@ -459,6 +463,8 @@ pub struct PublishRequest {
     pub basis: ::core::option::Option<u64>,
     #[prost(string, repeated, tag = "9")]
     pub attachments: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "60")]
+    pub mention_room: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EditRequest {
@@ -545,6 +551,10 @@ pub struct HistoryRequest {
     pub order: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "16")]
     pub after: ::core::option::Option<u64>,
+    #[prost(bool, optional, tag = "60")]
+    pub replies: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "61")]
+    pub around_unread: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadRequest {
@@ -554,6 +564,8 @@ pub struct ReadRequest {
     pub seq: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "14")]
     pub epoch: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "60")]
+    pub thread: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PresenceRequest {
@@ -612,6 +624,8 @@ pub struct SubscribeRequest {
     pub reactions: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "8")]
     pub counted: ::core::option::Option<u64>,
+    #[prost(bool, optional, tag = "60")]
+    pub background: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Position {
@@ -628,6 +642,13 @@ pub struct Position {
 pub struct UnsubscribeRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AttentionRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(bool, optional, tag = "2")]
+    pub background: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SignalRequest {
@@ -684,6 +705,8 @@ pub struct InboxSetRequest {
     pub silenced: ::core::option::Option<bool>,
     #[prost(uint64, optional, tag = "14")]
     pub epoch: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "60")]
+    pub notify: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportRequest {
@@ -951,6 +974,10 @@ pub struct RoomDetails {
     pub basis: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "27")]
     pub first_joined: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "60")]
+    pub notify: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "61")]
+    pub first_mention: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberPage {
@@ -1040,6 +1067,10 @@ pub struct InboxRoom {
     pub silenced: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "16")]
     pub encrypted: ::core::option::Option<bool>,
+    #[prost(string, optional, tag = "60")]
+    pub notify: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "61")]
+    pub first_mention: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadMarker {
@@ -1055,6 +1086,8 @@ pub struct ReadMarker {
     pub shard: u32,
     #[prost(uint32, tag = "6")]
     pub index: u32,
+    #[prost(uint64, optional, tag = "60")]
+    pub thread: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PresencePage {
@@ -1093,6 +1126,8 @@ pub struct Page {
     pub shard: u32,
     #[prost(uint64, optional, tag = "13")]
     pub to_time: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "60")]
+    pub read: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Thread {
@@ -1239,7 +1274,7 @@ pub struct DeletionStatus {
 pub struct Push {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
-    #[prost(oneof = "push::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "push::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 60")]
     pub kind: ::core::option::Option<push::Kind>,
 }
 /// Nested message and enum types in `Push`.
@@ -1268,6 +1303,8 @@ pub mod push {
         BlocksChanged(super::Empty),
         #[prost(message, tag = "12")]
         Summary(super::Summary),
+        #[prost(message, tag = "60")]
+        ThreadRead(super::ThreadRead),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1316,6 +1353,10 @@ pub struct Event {
     pub reactions: ::prost::alloc::vec::Vec<Reaction>,
     #[prost(message, optional, tag = "22")]
     pub origin: ::core::option::Option<Origin>,
+    #[prost(bool, optional, tag = "60")]
+    pub mentioned: ::core::option::Option<bool>,
+    #[prost(uint32, optional, tag = "61")]
+    pub unread_replies: ::core::option::Option<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Edited {
@@ -1427,6 +1468,10 @@ pub struct RoomChange {
     pub hidden: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "10")]
     pub silenced: ::core::option::Option<bool>,
+    #[prost(string, optional, tag = "60")]
+    pub notify: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, optional, tag = "61")]
+    pub first_mention: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Marker {
@@ -1434,6 +1479,15 @@ pub struct Marker {
     pub user: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub seq: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ThreadRead {
+    #[prost(uint64, tag = "1")]
+    pub thread: u64,
+    #[prost(uint64, tag = "2")]
+    pub seq: u64,
+    #[prost(uint32, tag = "3")]
+    pub unread: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GoingAway {
@@ -1779,6 +1833,7 @@ source!(Command: id acting_as; method command::Method,
     ping Ping
     subscribe Subscribe
     unsubscribe Unsubscribe
+    attention Attention
     history History
     presence Presence
     signal Signal
@@ -1833,6 +1888,7 @@ target!(Frame: id; content frame::Content,
     ping Ping
     subscribe Subscribe
     unsubscribe Unsubscribe
+    attention Attention
     history History
     presence Presence
     signal Signal
@@ -1895,24 +1951,25 @@ source!(RoomDeleteRequest: room key idempotency_key epoch expect_seq);
 source!(MembersRequest: room after limit floors consistency);
 source!(MemberSetRequest: room key idempotency_key user role muted epoch expect_seq);
 source!(MemberRemoveRequest: room key idempotency_key user epoch expect_seq);
-source!(PublishRequest: room key idempotency_key body parent expect_seq epoch mentions basis attachments);
+source!(PublishRequest: room key idempotency_key body parent expect_seq epoch mentions basis attachments mention_room);
 source!(EditRequest: room key idempotency_key seq body epoch expect_seq mentions basis);
 source!(EraseRequest: room key idempotency_key seq epoch expect_seq);
 source!(ReactRequest: room key idempotency_key seq emoji remove epoch expect_seq);
-source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency epoch order after);
-source!(ReadRequest: room seq epoch);
+source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency epoch order after replies around_unread);
+source!(ReadRequest: room seq epoch thread);
 source!(PresenceRequest: room after limit floors consistency);
 source!(ReceiptRequest: room seq floors consistency epoch);
 source!(ChangesRequest: after prefix limit wait_ms global);
-source!(SubscribeRequest: room since last presence thread markers reactions counted);
+source!(SubscribeRequest: room since last presence thread markers reactions counted background);
 source!(Position: epoch seq chain cluster);
 source!(UnsubscribeRequest: room);
+source!(AttentionRequest: room background);
 source!(SignalRequest: room body);
 source!(UserSetRequest: user name avatar meta);
 source!(UsersRequest: users floors consistency);
 source!(BlockRequest: user);
 source!(BlocksRequest: after limit floors consistency);
-source!(InboxSetRequest: room hidden until_message silenced epoch);
+source!(InboxSetRequest: room hidden until_message silenced epoch notify);
 source!(ReportRequest: room key idempotency_key seq reason epoch);
 source!(UserExportRequest: user after);
 source!(UserDeleteRequest: user key idempotency_key erase);
@@ -1928,15 +1985,15 @@ target!(Commit: seq epoch op shard index time chain duplicate);
 target!(RoomHead: epoch head chain op shard);
 target!(CreatedRoom: room epoch head op shard);
 target!(DeletedRoom: room epoch op shard duplicate);
-target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard mentions hidden silenced region home peers detached encrypted basis first_joined);
+target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard mentions hidden silenced region home peers detached encrypted basis first_joined notify first_mention);
 target!(MemberPage: members more count op shard);
 target!(Member: user role muted muted_until read);
 target!(Inbox: rooms unread more before op shard partial ops mentions);
 target!(ShardOp: op shard);
-target!(InboxRoom: room kind title time head role muted muted_until read unread last users mentions hidden silenced encrypted);
-target!(ReadMarker: room seq unread op shard index);
+target!(InboxRoom: room kind title time head role muted muted_until read unread last users mentions hidden silenced encrypted notify first_mention);
+target!(ReadMarker: room seq unread op shard index thread);
 target!(PresencePage: users more count);
-target!(Page: messages epoch first head chain older newer thread from to op shard to_time);
+target!(Page: messages epoch first head chain older newer thread from to op shard to_time read);
 target!(Thread: parent first head);
 target!(SignedReceipt: cluster shard tenant room epoch seq chain signatures);
 target!(ReplicaSignature: replica key signature);
@@ -1959,8 +2016,9 @@ target!(Push: room; kind push::Kind,
     going_away GoingAway
     marker Marker
     blocks_changed BlocksChanged
-    summary Summary);
-target!(Event: seq epoch op shard index time author key kind chain salt content_type body parent thread_seq replies last_reply erased content edited reactions origin);
+    summary Summary
+    thread_read ThreadRead);
+target!(Event: seq epoch op shard index time author key kind chain salt content_type body parent thread_seq replies last_reply erased content edited reactions origin mentioned unread_replies);
 target!(Edited: seq time);
 target!(Reaction: emoji count own);
 target!(Summary: seq counted messages members_changed stale op shard);
@@ -1971,8 +2029,9 @@ target!(Resync: code name first);
 target!(PresenceChange: user present);
 target!(PresenceCount: users counts_only);
 target!(Signal: user body);
-target!(RoomChange: removed head role muted muted_until read unread mentions hidden silenced);
+target!(RoomChange: removed head role muted muted_until read unread mentions hidden silenced notify first_mention);
 target!(Marker: user seq);
+target!(ThreadRead: thread seq unread);
 target!(GoingAway: code delay_ms jitter_ms);
 target!(ChangePage: items cursor more partial);
 target!(Change: room epoch event gap trimmed deleted head);

@@ -31,6 +31,9 @@ const MENTIONS: u8 = 0x80;
 const REGIONS: u8 = 0x81;
 const BASIS: u8 = 0x82;
 const ATTACHMENTS: u8 = 0x83;
+/// These stand for its flags, in the same place.
+const MENTIONS_ROOM: u8 = 0x88;
+const BACKGROUND: u8 = 0x89;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Guard<'a> {
@@ -43,6 +46,10 @@ pub(crate) struct Guard<'a> {
     pub(crate) finding: Finding,
     /// The encoded [names](crate::wire::people::names) of the users whom a message or an edit mentions.
     pub(crate) mentions: Option<&'a [u8]>,
+    /// The message mentions the whole room.
+    pub(crate) mentions_room: bool,
+    /// The user who enters a room does not see it.
+    pub(crate) is_background: bool,
     pub(crate) regions: Option<&'a RegionChange>,
     /// The encoded ids of the uploads that a message names.
     pub(crate) attachments: Option<&'a [u8]>,
@@ -178,6 +185,11 @@ impl<'a> Guard<'a> {
             out.put_u8(BASIS)?;
             out.put_u64(basis)?;
         }
+        for (mark, is_set) in [(MENTIONS_ROOM, self.mentions_room), (BACKGROUND, self.is_background)] {
+            if is_set {
+                out.put_u8(mark)?;
+            }
+        }
         match self.finding {
             Finding::Nothing => out.put_u8(0),
             Finding::Refusal(error, seq) => {
@@ -206,6 +218,9 @@ impl<'a> Guard<'a> {
         let (mentions, regions, attachments) = (part(MENTIONS)?, part(REGIONS)?, part(ATTACHMENTS)?);
         let regions = regions.map(RegionChange::ref_from_bytes).transpose().map_err(|_| Malformed)?;
         let basis = fields.rest().starts_with(&[BASIS]).then(|| fields.u8().and(fields.u64())).transpose()?;
+        let mut take_flag = |mark: u8| fields.rest().starts_with(&[mark]) && fields.u8().is_ok();
+        let mentions_room = take_flag(MENTIONS_ROOM);
+        let is_background = take_flag(BACKGROUND);
         let finding = match fields.u8()? {
             0 => Finding::Nothing,
             1 => Finding::Refusal(ErrorCode::from_code(fields.u32()?).ok_or(Malformed)?, fields.u64()?),
@@ -218,7 +233,19 @@ impl<'a> Guard<'a> {
             4 => Finding::Parent { is_message: flag(fields)?, epoch: fields.u64()? },
             _ => return Err(Malformed),
         };
-        Ok(Self { epoch, head, kind, key, finding, mentions, regions, attachments, basis })
+        Ok(Self {
+            epoch,
+            head,
+            kind,
+            key,
+            finding,
+            mentions,
+            mentions_room,
+            is_background,
+            regions,
+            attachments,
+            basis,
+        })
     }
 }
 
@@ -289,6 +316,8 @@ mod tests {
         let command = RoomCommand::from(Command::RoomOpen { tenant: TenantId(1), room: "r", user: "ada" });
         let all = Guard {
             regions: None,
+            mentions_room: true,
+            is_background: true,
             attachments: Some(&[7; 24]),
             basis: Some(4),
             epoch: Some(1),

@@ -39,12 +39,16 @@ impl MemberCounts {
         bytes
     }
 
+    pub(crate) fn is_next(items: &Reader<'_>) -> bool {
+        items.rest().starts_with(PREFIX)
+    }
+
     /// Skips a page's entries and annotations, and leaves `items` at the first ordinal. Fails if the page has no counts.
     pub(crate) fn find(items: &mut Reader<'_>, entries: u32) -> Result<Self, Malformed> {
         for _ in 0..entries {
             items.long()?;
         }
-        while !items.rest().starts_with(PREFIX) {
+        while !Self::is_next(items) {
             Annotation::decode(items)?;
         }
 

@@ -268,7 +268,7 @@ impl Auditor {
             refusals.when(call.method == "subscribe" && is_full, "too_many_subscriptions");
         }
         if refusals.is_certain()
-            || ["ping", "status", "whoami", "refresh", "unsubscribe"].contains(&call.method)
+            || ["ping", "status", "whoami", "refresh", "unsubscribe", "attention"].contains(&call.method)
         {
             return refusals.judge(outcome)?.map_or(Ok(()), |result| connection_result(stream, call, result));
         }
@@ -429,7 +429,10 @@ fn order(state: &State, index: u64, writes: &[Write<'_>]) -> Verdict<Vec<State>>
 /// The refusals that depend on the connection's own state.
 fn check_connection(call: &Call, is_subscribed: bool, when: When, refusals: &mut Refusals) {
     refusals.when(call.method == "subscribe" && is_subscribed, "already_subscribed");
-    refusals.when(["unsubscribe", "signal"].contains(&call.method) && !is_subscribed, "not_subscribed");
+    refusals.when(
+        ["unsubscribe", "signal", "attention"].contains(&call.method) && !is_subscribed,
+        "not_subscribed",
+    );
     if let Some(new) = &call.new_token {
         let old = &call.login.token;
         refusals.when(new.expires * 1_000_000 <= when.earliest || new.expires < old.issued, "token_expired");

@@ -26,6 +26,7 @@
 #![forbid(unsafe_code)]
 
 mod attachments;
+mod attention;
 mod auditor;
 mod call;
 mod changes;

@@ -16,7 +16,7 @@ pub(crate) fn refusals(call: &Call, setup: &Setup) -> Refusals {
     encryption::check_request(call, &mut refusals);
     attachments::check_request(call, setup, &mut refusals);
     call.mistake.into_iter().for_each(|error| refusals.when(true, error));
-    let is_of_connection = ["refresh", "subscribe", "unsubscribe"].contains(&call.method);
+    let is_of_connection = ["refresh", "subscribe", "unsubscribe", "attention"].contains(&call.method);
     refusals.when(call.acting.is_some() && is_of_connection, "malformed");
     refusals.when(call.acting.is_some() && !call.login.is_admin() && call.method != "ping", "forbidden");
     refusals.when(!has_right(call), "forbidden");
@@ -43,7 +43,9 @@ fn check_members(call: &Call, setup: &Setup, refusals: &mut Refusals) {
         "user_set" => refusals.when(!PROFILE.iter().any(|name| call.gives(name)), "malformed"),
         "block" | "unblock" => refusals.when(call.text("user") == call.user(), "malformed"),
         "inbox_set" => {
-            refusals.when(!call.gives("hidden") && !call.gives("silenced"), "malformed");
+            refusals
+                .when(!call.gives("hidden") && !call.gives("silenced") && !call.gives("notify"), "malformed");
+            refusals.when(call.gives("silenced") && call.gives("notify"), "malformed");
             refusals.when(call.is_set("until_message") && !call.is_set("hidden"), "malformed");
         }
         "subscribe" => {
@@ -55,7 +57,8 @@ fn check_members(call: &Call, setup: &Setup, refusals: &mut Refusals) {
             refusals.when(call.gives("after") && call.text("order") != "merged", "malformed");
             let ends_alone = call.gives("until_time") && !call.gives("since_time");
             let ways = POSITIONS.iter().filter(|name| call.gives(name)).count() + usize::from(ends_alone);
-            refusals.when(ways > 1, "position_conflict");
+            refusals.when(call.members["replies"] == false && call.gives("thread"), "malformed");
+            refusals.when(ways + usize::from(call.is_set("around_unread")) > 1, "position_conflict");
             let times = call.number("since_time").zip(call.number("until_time"));
             refusals.when(times.is_some_and(|(since, until)| until <= since), "range_empty");
         }

@@ -101,6 +101,7 @@ pub(crate) struct Standing {
     pub(crate) last_message: Option<(u64, bool)>,
     pub(crate) hidden: Option<Hidden>,
     pub(crate) is_silenced: bool,
+    pub(crate) only_mentions: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,6 +154,10 @@ pub(crate) struct Room {
     pub(crate) reactions: BTreeSet<(u64, String, String)>,
     /// Message and user.
     pub(crate) mentions: BTreeSet<(u64, String)>,
+    /// The messages that were sent with `mention_room`.
+    pub(crate) room_mentions: BTreeSet<u64>,
+    /// By user and parent.
+    pub(crate) thread_markers: BTreeMap<(String, u64), u64>,
     /// A write to it may have been executed before release 4.
     pub(crate) predates_release_4: bool,
     /// By their ids.
@@ -291,10 +296,7 @@ impl Room {
 
     /// The same for the unread messages that mention them.
     pub(crate) fn unread_mentions(&self, user: &str) -> (u64, u64) {
-        let marker = self.standing(user).marker;
-        let count = |removed| {
-            self.mentions.iter().filter(|(seq, of)| of == user && *seq > marker.max(removed)).count()
-        };
+        let count = |removed| self.mentions_after(user, removed).count();
         (count(self.removed.1) as u64, count(self.removed.0) as u64)
     }
 

@@ -11,7 +11,7 @@ use crate::refusals::Refusals;
 use crate::shards::Versions;
 use crate::state::{ERASURE, Entry, MESSAGE, Room, State};
 use crate::summaries::Counts;
-use crate::{Verdict, Violation, require, terminal};
+use crate::{Verdict, Violation, attention, require, terminal};
 
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
@@ -147,6 +147,7 @@ impl Stream {
             self.subscriptions.remove(name);
             return self.judge_end(versions, name, subscription, resync.text("name"));
         }
+        attention::check_push(versions, subscription.epoch, self.login.user(), push)?;
         self.subscriptions.insert(name.into(), subscription);
         Ok(())
     }

@@ -33,6 +33,8 @@ pub(super) struct OfflineReads {
     /// The mentions that were sent with each body, and the messages whose mentions an edit may have replaced.
     sent: BTreeMap<(TenantId, String), Vec<String>>,
     replaced: BTreeSet<(String, u64)>,
+    /// The bodies that were sent with `mention_room`.
+    to_room: BTreeSet<(TenantId, String)>,
 }
 
 #[derive(Debug)]
@@ -59,6 +61,9 @@ struct Listener {
     read: u64,
     is_absent: bool,
     is_quiet: bool,
+    only_mentions: bool,
+    /// The oldest entry that retention has left.
+    first: u64,
     blocks: BTreeSet<String>,
     /// The shard has refused to list the blocks, as it does while a split has frozen some of the tenant's rooms.
     has_unknown_blocks: bool,
@@ -111,8 +116,17 @@ impl OfflineReads {
         author: &str,
     ) -> Option<Vec<BTreeSet<String>>> {
         let read = self.reads.get(subject)?;
-        let is_named =
-            |it: &Listener| if read.is_early { it.user != author } else { it.is_notified_of(author) };
+        let is_wanted =
+            |it: &Listener| it.is_notified_of(author) && (!it.only_mentions || it.mentions.contains(&seq));
+        let is_named = |it: &Listener| if read.is_early { it.user != author } else { is_wanted(it) };
+
+        // An inbox tells whom a message has mentioned only until it is edited or expires.
+        let is_replaced = self.replaced.contains(&(subject.2.clone(), seq));
+        let is_unknown = |it: &Listener| it.only_mentions && (is_replaced || seq < it.first);
+        if read.states.iter().flatten().any(|audience| audience.of(epoch).any(is_unknown)) {
+            return None;
+        }
+
         let list = |audience: &Audience| {
             let unread = audience.of(epoch).filter(|it| it.is_absent && it.read < seq && is_named(it));
             unread.map(|it| it.user.clone()).collect()
@@ -128,7 +142,8 @@ impl OfflineReads {
         (author, body): (&str, Option<&Value>),
     ) -> Option<Vec<[BTreeSet<String>; 2]>> {
         let sent = body.and_then(|body| self.sent.get(&(subject.1, body.to_string())));
-        let is_original = body.is_some() && !self.replaced.contains(&(subject.2.clone(), seq));
+        let names_all = body.is_some_and(|body| !self.to_room.contains(&(subject.1, body.to_string())));
+        let is_original = names_all && !self.replaced.contains(&(subject.2.clone(), seq));
         let bounds = |audience: &Audience| {
             let least = audience
                 .of(epoch)
@@ -166,6 +181,9 @@ impl World<'_> {
     /// Notes the mentions in a command of the model, whose bodies are unique.
     pub(crate) fn note_mentions(&mut self, tenant: TenantId, command: &Value) {
         let members = command.get("edit").unwrap_or(&command["publish"]);
+        if let Some(webhooks) = self.users.webhooks.as_mut().filter(|_| members["mention_room"] == true) {
+            webhooks.offline.to_room.insert((tenant, members["body"].to_string()));
+        }
         if let (Some(webhooks), Some(users)) = (&mut self.users.webhooks, members["mentions"].as_array()) {
             let text = |value: &Value| value.as_str().map(str::to_owned);
             webhooks
@@ -204,19 +222,21 @@ impl World<'_> {
         self.view_of(place).filter(|view| view.commit == op && !view.state_lost)?;
         let members = RoomQuery::Members { tenant, room, after: "", limit: 1_000 };
         let (head, items) = self.ask_as(place, "", &|out| members.encode(out))?;
-        let (mut items, present) =
-            (Reader::new(&items), self.replica(place)?.machine().present(tenant, room));
+        let mut items = Reader::new(&items);
+        let chat = self.replica(place)?.machine();
         let listener = |MemberItem { user, role, read, .. }: MemberItem<'_>| {
             let (_, info) = self.ask_as(place, user, &|out| RoomQuery::Info { tenant, room }.encode(out))?;
             let (listing, blocks) =
                 self.ask_as(place, user, &|out| encode_blocks_query(tenant, user, out))?;
-            let ((is_quiet, mentions), mut blocks) =
-                (decode_personal(&info).unwrap_or_default(), Reader::new(&blocks));
+            let Settings { is_quiet, only_mentions, mentions } = decode_personal(&info).unwrap_or_default();
+            let mut blocks = Reader::new(&blocks);
             Some(Listener {
                 user: user.into(),
                 read,
-                is_absent: role.is_member() && !present.contains(&user),
+                is_absent: role.is_member() && !chat.sees(tenant, room, user),
                 is_quiet: is_quiet || role == Role::Banned,
+                only_mentions,
+                first: head.first,
                 blocks: std::iter::from_fn(|| blocks.short_str().ok().map(str::to_owned)).collect(),
                 has_unknown_blocks: listing.error == Some(ErrorCode::Behind),
                 mentions: if role.is_member() { mentions } else { Vec::new() },
@@ -244,14 +264,25 @@ fn encode_blocks_query(tenant: TenantId, user: &str, out: &mut Vec<u8>) -> Resul
     out.put_long(&[])
 }
 
-/// Whether a room is hidden or silenced, and its unread mentions. An answer without either ends early.
-fn decode_personal(info: &[u8]) -> Result<(bool, Vec<u64>), Malformed> {
+/// A user's settings and unread mentions in a room.
+#[derive(Default)]
+struct Settings {
+    /// The room is hidden or silenced.
+    is_quiet: bool,
+    only_mentions: bool,
+    mentions: Vec<u64>,
+}
+
+/// An answer without settings and mentions ends early.
+fn decode_personal(info: &[u8]) -> Result<Settings, Malformed> {
     let mut fields = Reader::new(info);
     let state = RoomInfo::decode(&mut fields)?.state;
     let is_hidden = state.ordinal < fields.u64()?;
     let (silenced, _blocked, count) = (fields.u8()?, fields.u8()?, fields.u8()?);
     let mut mentions: Vec<u64> = (0..count).map(|_| fields.u64()).collect::<Result<_, _>>()?;
+    let only_mentions = mentions.first() == Some(&0);
+
     // The inbox does not count those of expired messages.
     mentions.retain(|seq| *seq >= state.first);
-    Ok((is_hidden || silenced > 0, mentions))
+    Ok(Settings { is_quiet: is_hidden || silenced > 0, only_mentions, mentions })
 }

@@ -206,6 +206,8 @@ type PublishRequest struct {
 	Basis *uint64 `json:"basis,string,omitzero"`
 	// Up to 10 ids from `Upload`.
 	Attachments []string `json:"attachments,omitzero"`
+	// Mentions everyone in the room. It needs a moderator, an owner or a server token.
+	MentionRoom *bool `json:"mention_room,omitzero"`
 }
 
 type EditRequest struct {
@@ -285,6 +287,10 @@ type HistoryRequest struct {
 	Order *string `json:"order,omitzero"`
 	// In the merged order, the entries after this one.
 	After *uint64 `json:"after,string,omitzero"`
+	// False lists only messages without a parent, and implies `current`.
+	Replies *bool `json:"replies,omitzero"`
+	// The page is around the caller's read marker, which is that of the thread if one is given.
+	AroundUnread *bool `json:"around_unread,omitzero"`
 }
 
 type ReadRequest struct {
@@ -293,6 +299,8 @@ type ReadRequest struct {
 	Seq *uint64 `json:"seq,string,omitzero"`
 	// The epoch that the room must have.
 	Epoch *uint64 `json:"epoch,string,omitzero"`
+	// Moves only the marker of the thread with this parent.
+	Thread *uint64 `json:"thread,string,omitzero"`
 }
 
 type PresenceRequest struct {
@@ -349,6 +357,8 @@ type SubscribeRequest struct {
 	Reactions *string `json:"reactions,omitzero"`
 	// With `since` and counts, the `counted` that the previous subscription has reached.
 	Counted *uint64 `json:"counted,string,omitzero"`
+	// The user does not see the room, so webhooks still name them in `offline`.
+	Background *bool `json:"background,omitzero"`
 }
 
 type Position struct {
@@ -362,6 +372,12 @@ type Position struct {
 
 type UnsubscribeRequest struct {
 	Room string `json:"room"`
+}
+
+// Changes `background` of a running subscription.
+type AttentionRequest struct {
+	Room       string `json:"room"`
+	Background *bool  `json:"background,omitzero"`
 }
 
 type SignalRequest struct {
@@ -416,6 +432,8 @@ type InboxSetRequest struct {
 	Silenced *bool `json:"silenced,omitzero"`
 	// The epoch that the room must have.
 	Epoch *uint64 `json:"epoch,string,omitzero"`
+	// `all`, `mentions` or `none`, which is the same as `silenced`.
+	Notify *string `json:"notify,omitzero"`
 }
 
 type ReportRequest struct {
@@ -613,6 +631,10 @@ type RoomDetails struct {
 	// In an encrypted room, its latest fence, and a time before which the user was never a member.
 	Basis       *uint64 `json:"basis,string,omitzero"`
 	FirstJoined *uint64 `json:"first_joined,string,omitzero"`
+	// `mentions` or `none`. Absent if the room notifies of all messages.
+	Notify *string `json:"notify,omitzero"`
+	// The first unread message that mentions the user.
+	FirstMention *uint64 `json:"first_mention,string,omitzero"`
 }
 
 type MemberPage struct {
@@ -677,6 +699,10 @@ type InboxRoom struct {
 	Hidden    *bool   `json:"hidden,omitzero"`
 	Silenced  *bool   `json:"silenced,omitzero"`
 	Encrypted *bool   `json:"encrypted,omitzero"`
+	// `mentions` or `none`. Absent if the room notifies of all messages.
+	Notify *string `json:"notify,omitzero"`
+	// The first unread message that mentions the user.
+	FirstMention *uint64 `json:"first_mention,string,omitzero"`
 }
 
 type ReadMarker struct {
@@ -687,6 +713,8 @@ type ReadMarker struct {
 	Shard  uint32 `json:"shard"`
 	// Its place among the commands of the op.
 	Index uint32 `json:"index"`
+	// The parent, if `seq` and `unread` are those of a thread.
+	Thread *uint64 `json:"thread,string,omitzero"`
 }
 
 type PresencePage struct {
@@ -714,6 +742,8 @@ type Page struct {
 	Shard uint32  `json:"shard"`
 	// With `current`, the time of the entry at `to`.
 	ToTime *uint64 `json:"to_time,string,omitzero"`
+	// With `around_unread`, the member's marker.
+	Read *uint64 `json:"read,string,omitzero"`
 }
 
 type Thread struct {
@@ -827,6 +857,7 @@ type Push struct {
 	Marker        *Marker         `json:"marker,omitzero"`
 	BlocksChanged *Empty          `json:"blocks_changed,omitzero"`
 	Summary       *Summary        `json:"summary,omitzero"`
+	ThreadRead    *ThreadRead     `json:"thread_read,omitzero"`
 }
 
 // An entry of a room.
@@ -857,6 +888,10 @@ type Event struct {
 	Reactions []Reaction `json:"reactions,omitzero"`
 	// Only in a global room.
 	Origin *Origin `json:"origin,omitzero"`
+	// The message, or the message that this entry edits, mentions the reader.
+	Mentioned *bool `json:"mentioned,omitzero"`
+	// In a current page, the replies that the reader has not read. At most 100.
+	UnreadReplies *uint32 `json:"unread_replies,omitzero"`
 }
 
 // The latest edit of a message.
@@ -941,12 +976,23 @@ type RoomChange struct {
 	Mentions *uint32 `json:"mentions,omitzero"`
 	Hidden   *bool   `json:"hidden,omitzero"`
 	Silenced *bool   `json:"silenced,omitzero"`
+	// `mentions` or `none`. Absent if the room notifies of all messages.
+	Notify *string `json:"notify,omitzero"`
+	// The first unread message that mentions the user.
+	FirstMention *uint64 `json:"first_mention,string,omitzero"`
 }
 
 // Another member's read marker.
 type Marker struct {
 	User string `json:"user"`
 	Seq  uint64 `json:"seq,string"`
+}
+
+// The user's own marker in a thread has moved.
+type ThreadRead struct {
+	Thread uint64 `json:"thread,string"`
+	Seq    uint64 `json:"seq,string"`
+	Unread uint32 `json:"unread"`
 }
 
 // Reconnect after the delay plus a random part of the jitter.

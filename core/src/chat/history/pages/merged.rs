@@ -4,13 +4,13 @@ use alloc::vec::Vec;
 
 use zerocopy::IntoBytes as _;
 
-use super::{COVERED_MAX, Counted, Timeline, event, put};
+use super::{COVERED_MAX, Timeline, event, put};
 use crate::chat::answer::page_counts::PageCounts;
 use crate::chat::answer::{Page, begin};
 use crate::chat::history::ascending;
 use crate::chat::history::budget::BlockBudget;
 use crate::chat::ids::Position;
-use crate::chat::rows::global::MergedEntry;
+use crate::chat::rows::global::{MERGED_REPLY, MergedEntry};
 use crate::chat::rows::packed::Packed as _;
 use crate::chat::state::Chat;
 use crate::chat::tables::HAS_THREADS;
@@ -138,7 +138,8 @@ impl Timeline {
             }
             half.has_more = position >= first && (left == 0 || covered >= covered_max);
             if position >= first && !half.has_more {
-                let is_counted = self.counted == Counted::Entries || kind == KIND_MESSAGE;
+                let is_reply = kind == MERGED_REPLY;
+                let is_counted = self.counted.includes(is_reply || kind == KIND_MESSAGE, is_reply);
                 half.entries.pop_if(|(_, was_counted)| !*was_counted && covered > 1);
                 half.entries.push((position, is_counted));
                 left -= u32::from(is_counted);

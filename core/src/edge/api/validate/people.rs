@@ -10,7 +10,7 @@ use zerocopy::FromBytes as _;
 use super::{Valid, consistency, key, known_user, message_seq, meta, name_page, page_start};
 use crate::edge::api::{Arguments, Mentions, PeopleRequest, Refusal, Request};
 use crate::wire::codec::Put as _;
-use crate::wire::people::{Hiding, MENTIONS_MAX, PROFILE_MAX, Place, names};
+use crate::wire::people::{Hiding, Level, MENTIONS_MAX, PROFILE_MAX, Place, names};
 
 const PROFILES_MAX: usize = 100;
 const REASON_MAX: usize = 1024;
@@ -39,13 +39,29 @@ pub(super) fn user<'a>(members: &dyn Arguments<'a>) -> Result<Cow<'a, str>, Refu
 
 pub(crate) fn inbox_set<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let is_silenced = members.flag("silenced")?;
+    let level = match members.text("notify")?.as_deref() {
+        None => None,
+        Some(_) if is_silenced.is_some() => {
+            return Err(Refusal::of_member("notify", "cannot be combined with `silenced`"));
+        }
+        Some("all") => Some(Level::All),
+        Some("mentions") => Some(Level::Mentions),
+        Some("none") => Some(Level::Nothing),
+        Some(_) => return Err(Refusal::of_member("notify", "must be all, mentions or none")),
+    };
+
     let hiding = match (members.flag("hidden")?, members.flag("until_message")?) {
         (Some(true), Some(true)) => Some(Hiding::UntilMessage),
         (_, Some(true)) => return Err(Refusal::of_member("until_message", "needs `hidden` as true")),
-        (None, _) if is_silenced.is_none() => return Err(Refusal::malformed("give `hidden` or `silenced`")),
+        (None, _) if is_silenced.is_none() && level.is_none() => {
+            return Err(Refusal::malformed("give `hidden`, `silenced` or `notify`"));
+        }
         (is_hidden, _) => is_hidden.map(|it| if it { Hiding::On } else { Hiding::Off }),
     };
-    Ok(Request::People(PeopleRequest::Inbox { hiding, is_silenced }))
+    Ok(Request::People(match level {
+        Some(level) => PeopleRequest::Notify { hiding, level },
+        None => PeopleRequest::Inbox { hiding, is_silenced },
+    }))
 }
 
 pub(crate) fn report<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {

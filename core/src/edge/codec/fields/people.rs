@@ -19,6 +19,11 @@ pub(super) fn badge<F: Fields + ?Sized>(out: &mut F, badge: Badge) {
     {
         out.flag(name, true);
     }
+
+    badge.first_mention.into_iter().for_each(|seq| out.big("first_mention", seq));
+    if badge.is_silenced || badge.only_mentions {
+        out.text("notify", if badge.is_silenced { "none" } else { "mentions" });
+    }
 }
 
 #[cold]

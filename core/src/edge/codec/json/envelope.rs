@@ -23,7 +23,7 @@ use crate::wire::entry::Digest;
 use crate::wire::hex;
 
 /// Maximum number of members of one method.
-const MEMBERS_MAX: usize = 15;
+const MEMBERS_MAX: usize = 17;
 /// Beside the method, where `as` goes, these would have no effect.
 const CONDITIONS: [&str; 3] = ["epoch", "expect_seq", "idempotency_key"];
 

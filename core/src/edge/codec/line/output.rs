@@ -95,7 +95,9 @@ fn reply(out: &mut Vec<u8>, method: Method, reply: &Reply<'_>) {
 
 fn push(out: &mut Vec<u8>, room: &str, push: Push<'_>, is_timed: bool) {
     match push {
-        Push::Event(_, it) | Push::EventAfter(_, it, _) => message(out, it, is_timed),
+        Push::Event(_, it) | Push::EventAfter(_, it, _) | Push::Mention(_, it, _) => {
+            message(out, it, is_timed)
+        }
         Push::Live { seq, .. } => print(out, format_args!("* live in {room} from #{seq}")),
         Push::Resync { error: code, first } => error(out, &Refusal::at(code, first)),
         Push::Presence { user, present: true } => print(out, format_args!("* {user} came into {room}")),
@@ -106,6 +108,7 @@ fn push(out: &mut Vec<u8>, room: &str, push: Push<'_>, is_timed: bool) {
         | Push::Signal { .. }
         | Push::RoomChanged { .. }
         | Push::Marker { .. }
+        | Push::ThreadRead(_)
         | Push::BlocksChanged => {
             unreachable!("only WebSocket clients get these")
         }

@@ -9,6 +9,7 @@ use crate::edge::api::{
 };
 use crate::errors::ErrorCode;
 use crate::types::ShardId;
+use crate::wire::attention::PageOptions;
 use crate::wire::global::Order;
 use crate::wire::page::Span;
 
@@ -124,8 +125,14 @@ pub(crate) fn parse<'a>(line: &'a [u8], room: Option<&'a str>) -> Result<LineCom
 /// Parses a command that applies to the current room.
 fn in_room<'a>(word: &str, rest: &'a str) -> Result<(Method, Request<'a>), Refusal> {
     let publish = |key, parent, text: &'a str| {
-        let message =
-            NewMessage { key, parent, expect_seq: None, body: text.as_bytes(), content_type: PLAIN };
+        let message = NewMessage {
+            key,
+            parent,
+            expect_seq: None,
+            body: text.as_bytes(),
+            content_type: PLAIN,
+            mentions_room: false,
+        };
         if text.is_empty() { Err(ErrorCode::BodyMissing) } else { Ok(Request::Publish(message, None, None)) }
     };
     let (argument, text) = split_word(rest);
@@ -162,7 +169,13 @@ fn history<'a>(parent: Option<u64>, rest: &str) -> Result<Request<'a>, Refusal> 
         return Err(ErrorCode::Malformed.into());
     }
     let span = span.unwrap_or(Span::Newest);
-    let range =
-        HistoryRange { thread, span, limit: limit.min(PAGE_MAX), is_current: false, order: Order::Arrival };
+    let range = HistoryRange {
+        thread,
+        span,
+        limit: limit.min(PAGE_MAX),
+        is_current: false,
+        order: Order::Arrival,
+        options: PageOptions::default(),
+    };
     Ok(Request::History(range, Consistency::default()))
 }

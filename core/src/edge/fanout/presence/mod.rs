@@ -13,6 +13,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 
 pub(crate) use self::push::Batches;
+use self::report::Attendance;
 use self::roster::{Page, Roster};
 use super::Fanout;
 use super::rooms::Rooms;
@@ -57,7 +58,7 @@ impl Default for Presence {
 #[derive(Debug, Default)]
 pub(crate) struct RoomPresence {
     /// This edge's users in the room, each with their number of subscribed connections.
-    local: BTreeMap<Arc<str>, u32>,
+    local: BTreeMap<Arc<str>, Attendance>,
     roster: Roster,
     load: Load,
 }

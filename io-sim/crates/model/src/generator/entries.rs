@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::{Context, EMOJIS, Generator};
 use crate::call::Call;
+use crate::request::POSITIONS;
 use crate::state::{MESSAGE, Room};
 
 impl Generator {
@@ -58,13 +59,20 @@ impl Generator {
                 Some(own.or(message).unwrap_or_else(|| self.seq(room)).into())
             }
             "parent" => self.percent(35).then(|| self.seq(room).into()),
-            "thread" => self.percent(12).then(|| {
+            "thread" => self.percent(if call.method == "read" { 25 } else { 12 }).then(|| {
                 let parents = room.entries.iter().filter(|it| it.kind == MESSAGE && it.parent > 0);
                 self.pick_any(parents.map(|reply| reply.parent)).unwrap_or_else(|| self.message(room)).into()
             }),
             "from" | "before" | "around" => self.percent(14).then(|| self.position(room, call).into()),
             "since_time" | "until_time" => self.time(room, 14),
             "current" => self.percent(60).then(|| self.percent(90).into()),
+            "replies" => {
+                self.percent(if call.gives("thread") { 3 } else { 25 }).then(|| self.percent(10).into())
+            }
+            "around_unread" => {
+                let has_position = POSITIONS.iter().any(|name| call.gives(name)) || call.gives("until_time");
+                self.percent(if has_position { 2 } else { 45 }).then(|| self.percent(90).into())
+            }
             "emoji" => Some(self.pick(&EMOJIS).into()),
             "remove" => self.percent(35).then(|| self.percent(90).into()),
             "since" if context.setup.focuses && self.percent(15) => self.chained_position(room),

@@ -12,7 +12,8 @@ use crate::state::Room;
 /// The id of a direct room that does not exist.
 pub(super) const UNKNOWN_DIRECT: &str = "@00000000000000000000000000000000";
 /// The methods that a request of its own cannot have.
-const OF_CONNECTIONS: [&str; 6] = ["refresh", "ping", "status", "subscribe", "unsubscribe", "signal"];
+const OF_CONNECTIONS: [&str; 7] =
+    ["attention", "refresh", "ping", "status", "subscribe", "unsubscribe", "signal"];
 
 fn weight(method: &str) -> u64 {
     match method {
@@ -20,7 +21,7 @@ fn weight(method: &str) -> u64 {
         "ping" | "status" | "whoami" | "revoke" | "refresh" | "unsubscribe" | "presence" | "changes" => 1,
         "users" | "blocks" | "user_export" | "user_delete" | "user_deletion" => 1,
         "room_open" | "room_create" | "direct_open" | "room_delete" | "receipt" => 2,
-        "user_set" | "unblock" | "report" => 2,
+        "user_set" | "unblock" | "report" | "attention" => 2,
         "import" | "confirm" | "upload" | "download" => 1,
         "forward" | "attachment_remove" | "reactions" => 1,
         "device_remove" => 1,
@@ -84,7 +85,7 @@ pub(super) fn factor(context: Context<'_>, room: &str, method: &str) -> u64 {
         "room_update" if context.login.is_admin() && is_global() => 400,
         "handshake" if state.rooms.get(room).is_some_and(|it| it.is_encrypted) => 70,
         "subscribe" if is_subscribed() => 1,
-        "signal" if !is_subscribed() => 1,
+        "signal" | "attention" if !is_subscribed() => 1,
         name => state.rooms.get(room).and_then(|it| focus::retention_factor(it, name)).unwrap_or(10),
     }
 }

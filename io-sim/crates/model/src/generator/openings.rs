@@ -99,6 +99,11 @@ fn conversation(script: &mut Writer<'_>) {
     // An unread message that is erased no longer counts.
     script.user(ada, "publish", json!({"mentions": [dee]}));
     script.user(ada, "erase", json!({"seq": CURRENT, "expect_seq": CURRENT}));
+
+    // The first message has the thread.
+    script.user(ada, "publish", json!({"parent": 2, "mention_room": true}));
+    script.user(ada, "history", json!({"replies": false}));
+    script.user(cy, "read", json!({"thread": 2, "seq": 5}));
 }
 
 fn moderation(script: &mut Writer<'_>) {

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{Context, FIELD_MARK, Generator};
 use crate::call::Call;
-use crate::state::Room;
+use crate::state::{Role, Room};
 
 impl Generator {
     /// The members about users and their inboxes.
@@ -39,6 +39,15 @@ impl Generator {
             (_, "avatar") => self.percent(50).then(|| "a".repeat(self.pick(&[0, 20, 300, 512])).into()),
             ("rooms", "hidden") | (_, "erase") => self.percent(25).then(|| self.percent(80).into()),
             (_, "hidden" | "silenced" | "markers") => self.percent(70).then(|| self.percent(65).into()),
+            (_, "notify") => {
+                let chance = if call.gives("silenced") { 3 } else { 85 };
+                self.percent(chance).then(|| self.pick(&["all", "mentions", "mentions", "none"]).into())
+            }
+            (_, "mention_room") => {
+                let may = call.is_admin() || room.standing(call.user()).role >= Role::Moderator;
+                self.percent(if may { 25 } else { 4 }).then(|| self.percent(90).into())
+            }
+            (_, "background") => self.percent(60).then(|| self.percent(70).into()),
             (_, "until_message") => {
                 self.percent(if call.is_set("hidden") { 60 } else { 4 }).then(|| self.percent(90).into())
             }

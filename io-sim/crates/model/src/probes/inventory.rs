@@ -35,7 +35,7 @@ const OF_ROOM: &[Kind<Room>] = &[
 const OF_USER: &[Kind<Standing>] = &[
     ("ban", |user| user.role == Role::Banned),
     ("former_reader", |user| user.stays_reader),
-    ("inbox_setting", |user| user.hidden.is_some() || user.is_silenced),
+    ("inbox_setting", |user| user.hidden.is_some() || user.is_silenced || user.only_mentions),
     ("marker", |user| user.has_read),
     ("mute", |user| user.muted_until > 0),
     ("slow_mode", |user| matches!(user.last_message, Some((_, true)))),

@@ -10,7 +10,7 @@ use crate::call::Call;
 use crate::json::{self, Members as _};
 use crate::refusals::Refusals;
 use crate::state::{EDIT, Entry, MESSAGE, Room, plain_emoji};
-use crate::{Verdict, global, require};
+use crate::{Verdict, attention, global, require};
 
 /// A page may end early for its size, but each of its directions has space for this many bytes. An entry takes its
 /// author, its body and the overhead.
@@ -51,6 +51,7 @@ pub(super) fn judge(room: &Room, call: &Call, outcome: &Result<Value, Value>) ->
         let shown = &result["thread"];
         shown.has("parent", parent).and(shown.has("first", first)).and(shown.has("head", last))?;
     }
+    result.has("read", room.marker_of_page(call))?;
     check_page(room, &Timeline { entries, first, last }, call, result)
 }
 
@@ -62,12 +63,15 @@ impl Timeline<'_> {
     }
 
     /// The position that a page grows from, and the items that it takes before it and from it on.
-    fn anchor(&self, call: &Call) -> (u64, u64, u64) {
+    fn anchor(&self, call: &Call, marker: Option<u64>) -> (u64, u64, u64) {
+        let unread = marker.map(|read| self.entries.iter().filter(|it| it.seq <= read).count() as u64 + 1);
+        let unread = unread.map(|at| at.max(self.first)).filter(|at| *at <= self.last);
+
         let (limit, at) = (call.number("limit").unwrap_or(50), |name| call.number(name));
         match (
             at("from").or(at("after").map(|it| it + 1)),
             at("before"),
-            at("around"),
+            at("around").or(unread),
             at("since_time"),
             at("until_time"),
         ) {
@@ -82,8 +86,10 @@ impl Timeline<'_> {
 }
 
 fn check_page(room: &Room, timeline: &Timeline<'_>, call: &Call, result: &Value) -> Verdict {
-    let (items, is_current) = (json::items(&result["messages"]), call.is_set("current"));
-    let (at, older, newer) = timeline.anchor(call);
+    let items = json::items(&result["messages"]);
+    let omits_replies = call.members["replies"] == false;
+    let is_current = call.is_set("current") || omits_replies;
+    let (at, older, newer) = timeline.anchor(call, room.marker_of_page(call));
     let until = call.number("until_time").filter(|_| newer > 0);
     let end = until.map_or(timeline.last + 1, |time| timeline.seek(time).max(at));
     let position = |item: &Value| item.number(if call.gives("thread") { "thread_seq" } else { "seq" });
@@ -96,7 +102,9 @@ fn check_page(room: &Room, timeline: &Timeline<'_>, call: &Call, result: &Value)
     require!(is_placed, "the page covers {covered:?}, but is to grow from {at}");
     let shown = |from: u64, to: u64| {
         let entries = &timeline.entries[from as usize - 1..to as usize - 1];
-        entries.iter().filter(|entry| !is_current || entry.kind == MESSAGE)
+        entries
+            .iter()
+            .filter(|entry| !is_current || (entry.kind == MESSAGE && (!omits_replies || entry.parent == 0)))
     };
     let sides = [
         (covered.start, at, older, covered.start > timeline.first),
@@ -127,6 +135,7 @@ fn check_page(room: &Room, timeline: &Timeline<'_>, call: &Call, result: &Value)
     );
     for (entry, item) in shown(covered.start, covered.end).zip(items) {
         check_replies(room, entry, item)?;
+        attention::check_marks(room, entry, call.user(), is_current, item)?;
         if is_current {
             check_current(room, entry, item)?;
             check_reactions(room, entry, call.user(), item)?;

@@ -7,7 +7,7 @@ use super::history::check_current;
 use crate::call::{Call, When};
 use crate::json::{self, Members as _};
 use crate::state::{MESSAGE, Room, State};
-use crate::{Verdict, require};
+use crate::{Verdict, attention, require};
 
 /// Checks a room's head with one user's role, mute, marker, counts and inbox settings.
 pub(crate) fn check_own_state(room: &Room, user: &str, item: &Value, when: When) -> Verdict {
@@ -18,6 +18,7 @@ pub(crate) fn check_own_state(room: &Room, user: &str, item: &Value, when: When)
         item.has("hidden", standing.hidden.map(|_| true))?;
         item.has("silenced", standing.is_silenced.then_some(true))?;
         check_mentions(item, room.unread_mentions(user))?;
+        attention::check_badge(room, user, item)?;
         item.has_between("unread", least, most).map(drop)
     } else {
         ["unread", "mentions"].into_iter().try_for_each(|name| item.has(name, Value::Null))
@@ -57,7 +58,10 @@ pub(super) fn check(state: &State, call: &Call, result: &Value, when: When) -> V
         }
         if standing.hidden.is_none() && !standing.is_silenced {
             let add = |sum: (u64, u64), (least, most)| (sum.0 + least, sum.1 + most);
-            (unread, mentions) = (add(unread, room.unread(user)), add(mentions, room.unread_mentions(user)));
+            mentions = add(mentions, room.unread_mentions(user));
+            if !standing.only_mentions {
+                unread = add(unread, room.unread(user));
+            }
         }
         if standing.hidden.is_some() != call.is_set("hidden") {
             continue;

@@ -52,6 +52,10 @@ pub(super) fn check_change(room: &Room, people: &People, call: &Call, when: When
 
 pub(super) fn change(room: &mut Room, call: &Call, seq: u64, time: u64) -> Option<Content> {
     let (user, is_open) = (call.text("user"), room.kind == "open");
+    if !room.standing(user).role.is_member() {
+        room.thread_markers.retain(|(of, _), _| of != user);
+    }
+
     let standing = room.standing_mut(user);
     let (before, role, muted) = (*standing, new_role(call, *standing), &call.members["muted"]);
     let unmutes = *muted == false || *muted == 0;
@@ -88,6 +92,7 @@ pub(super) fn check_marker(room: &Room, call: &Call, refusals: &mut Refusals) {
     let role = room.standing(call.user()).role;
     refusals.when(!role.is_member(), "not_member");
     refusals.perhaps(role == Role::Banned, "banned");
+    refusals.when(call.number("thread").is_some_and(|seq| seq > room.head()), "parent_unknown");
     refusals.when(call.number("seq").is_some_and(|seq| seq > room.head()), "position_ahead");
 }
 
@@ -115,4 +120,8 @@ pub(super) fn set_inbox(room: &mut Room, call: &Call) {
         standing.hidden = call.is_set("hidden").then_some(hidden);
     }
     standing.is_silenced = call.members["silenced"].as_bool().unwrap_or(standing.is_silenced);
+    if call.gives("notify") {
+        standing.is_silenced = call.text("notify") == "none";
+        standing.only_mentions = call.text("notify") == "mentions";
+    }
 }

@@ -20,6 +20,9 @@ const GLOBAL_REACTIONS_MAX: usize = 24;
 pub(super) fn check_publish(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
     room.check_writer(call, when, refusals);
     attachments::check_publish(room, call, when, refusals);
+    if call.is_set("mention_room") {
+        room.check_rank(call, Role::Moderator, when, refusals);
+    }
     if let Some(parent) = call.number("parent") {
         refusals.when(room.entry(parent).is_none_or(|entry| entry.kind != MESSAGE), "parent_unknown");
         room.check_retained(parent, "parent_unknown", refusals);
@@ -35,6 +38,7 @@ pub(super) fn check_publish(room: &Room, call: &Call, when: When, refusals: &mut
 
 pub(super) fn publish(room: &mut Room, call: &Call, seq: u64, time: u64) -> Option<Content> {
     attachments::attach(room, call, seq);
+    room.room_mentions.extend(call.is_set("mention_room").then_some(seq));
     let standing = room.standing(call.user());
     let follows = standing.role.is_member() && room.messages_after_marker(call.user()) == 0;
     let is_slowed = room.settings.slow_mode > 0 && !call.is_admin();

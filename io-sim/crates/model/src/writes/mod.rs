@@ -19,7 +19,7 @@ use crate::people::{People, reports};
 use crate::refusals::Refusals;
 use crate::shards::Versions;
 use crate::state::{EDIT, Entry, HANDSHAKE, MESSAGE, Room, State, UsedKey};
-use crate::{Setup, Verdict, attachments, global, request, require};
+use crate::{Setup, Verdict, attachments, attention, global, request, require};
 
 /// A write with its answer.
 #[derive(Clone, Copy)]
@@ -125,7 +125,11 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
     if let Some(room) = next.rooms.get_mut(result["room"].as_str().unwrap_or(call.room())) {
         Rc::make_mut(room).predates_release_4 |= call.is_early || next.op <= setup.release_3_through;
         let is_change = has_entry && ["member_set", "member_remove", "room_update"].contains(&call.method);
-        rooms::retain(Rc::make_mut(room), setup, is_change || call.method == "read");
+        rooms::retain(
+            Rc::make_mut(room),
+            setup,
+            is_change || (call.method == "read" && !call.gives("thread")),
+        );
     }
     Ok(Some(next))
 }
@@ -276,6 +280,9 @@ fn apply(state: &mut State, write: Write<'_>, result: &Value) -> Verdict {
         "room_create" => return rooms::create(state, write.setup, call, result),
         "direct_open" => return rooms::open_direct(state, call, result),
         "room_delete" => return rooms::delete(state, call, result),
+        "read" if call.gives("thread") => {
+            return attention::mark_thread(state.room_mut(call.room()), call, result);
+        }
         "read" => return members::mark(state.room_mut(call.room()), write, result),
         _ => return add_entry(state.room_mut(call.room()), write, result),
     }

@@ -91,7 +91,7 @@ fn commands(request: &Parts) -> Result<(Value, Vec<u8>), ApiError> {
             "since" => position = Some(value.into()),
             "counted" => counted = Some(value.into_owned()),
             "last" | "thread" | "presence" | "reactions" => members = members.with(&name, Some(value)),
-            "markers" => members.parse(&name, &value)?,
+            "markers" | "background" => members.parse(&name, &value)?,
             "as" if !connect["as"].is_null() => return Err(invalid("`as` is given twice")),
             "as" | "floor" => connect[&*name] = value.into(),
             "floors" => {
