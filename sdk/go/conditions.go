@@ -20,6 +20,8 @@ const (
 	// FeaturePeople means that the server has profiles, mentions, read receipts, blocks, reports, hidden and silenced
 	// rooms, and the export and deletion of users. Without it, these fail with [ErrUnsupported].
 	FeaturePeople = "people"
+	// FeatureAttention means thread markers, levels of notification, mentions of a room, and background subscriptions.
+	FeatureAttention = "attention"
 	// FeatureGlobal means that the server has global rooms. Without it, their options fail with [ErrUnsupported].
 	FeatureGlobal = "global"
 	// FeatureEncryption means end-to-end encrypted rooms, and devices.
@@ -119,6 +121,9 @@ func (p params) hasConditions(method string) bool {
 // feature returns the one that the command needs apart from its conditions, or "".
 func (p params) feature(method string) string {
 	switch {
+	case p.has("mention_room"), p.has("notify"), p.has("around_unread"), string(p["replies"]) == "false",
+		method == "read" && p.has("thread"):
+		return FeatureAttention
 	case p.needsPeople(method):
 		return FeaturePeople
 	case p.has("regions"), p.has("detach"), p.has("home"), string(p["global"]) == "true":

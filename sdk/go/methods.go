@@ -128,6 +128,12 @@ func (a API) MarkAllRead(ctx context.Context, room string) (ReadMarker, error) {
 	return invoke[ReadMarker](ctx, a, "read", object{"room": room})
 }
 
+// MarkThreadRead moves the user's marker in the thread of a message forward to seq, which is a reply's [Event.Seq]. It
+// needs [FeatureAttention].
+func (a API) MarkThreadRead(ctx context.Context, room string, thread, seq uint64) (ReadMarker, error) {
+	return invoke[ReadMarker](ctx, a, "read", object{"room": room, "thread": thread, "seq": seq})
+}
+
 // RevokeUser voids the signed tokens that a user has now. It needs a server token.
 func (a API) RevokeUser(ctx context.Context, user string) (Revocation, error) {
 	return invoke[Revocation](ctx, a, "revoke", object{"user": user})

@@ -86,6 +86,13 @@ func (a API) Blocks(ctx context.Context, query UserQuery) (BlockPage, error) {
 	return invoke[BlockPage](ctx, a, "blocks", query)
 }
 
+// The levels of [InboxSettings.Notify].
+const (
+	NotifyAll      = "all"
+	NotifyMentions = "mentions"
+	NotifyNone     = "none"
+)
+
 // InboxSettings say how a room appears in one user's inbox. A nil field changes nothing.
 type InboxSettings struct {
 	// Silenced keeps the room out of the totals and of notifications.
@@ -94,6 +101,8 @@ type InboxSettings struct {
 	Hidden *bool `json:"hidden,omitzero"`
 	// UntilMessage ends Hidden with the room's next message.
 	UntilMessage bool `json:"until_message,omitzero"`
+	// Notify is [NotifyAll], [NotifyMentions] or [NotifyNone], in place of Silenced. It needs [FeatureAttention].
+	Notify string `json:"notify,omitzero"`
 }
 
 // SetInbox hides or silences a room for the caller, or ends that.

@@ -101,6 +101,10 @@ type Event struct {
 	// Edited and Reactions are set only with [HistoryQuery.Current], and in the inbox.
 	Edited    *Edited    `json:"edited,omitzero"`
 	Reactions []Reaction `json:"reactions,omitzero"`
+	// Mentioned means that the message, or the message that this entry edits, mentions the reader.
+	Mentioned bool `json:"mentioned,omitzero"`
+	// UnreadReplies is set only with [HistoryQuery.Current], and is at most 100.
+	UnreadReplies int `json:"unread_replies,omitzero"`
 }
 
 // Edited names a message's latest edit.
@@ -225,6 +229,10 @@ type RoomInfo struct {
 	Mentions int  `json:"mentions,omitzero"`
 	Hidden   bool `json:"hidden,omitzero"`
 	Silenced bool `json:"silenced,omitzero"`
+	// Notify is [NotifyMentions] or [NotifyNone], and empty if the room notifies of all messages.
+	Notify string `json:"notify,omitzero"`
+	// FirstMention is the first unread message that mentions the user, or zero.
+	FirstMention uint64 `json:"first_mention,string,omitzero"`
 	// The rest is for a global room. Region is this cluster's, and Detached means that it has been removed from the room.
 	Region    string `json:"region,omitzero"`
 	Home      string `json:"home,omitzero"`
@@ -253,6 +261,10 @@ type HistoryQuery struct {
 	Order       Order       `json:"order,omitzero"`
 	// After is a position for [OrderMerged]: the page follows this entry. It needs [FeatureGlobal].
 	After uint64 `json:"after,string,omitzero"`
+	// AroundUnread is a position: the user's read marker, or that in Thread. It needs [FeatureAttention].
+	AroundUnread bool `json:"around_unread,omitzero"`
+	// Replies, if false, lists only messages without a parent, and implies Current. It needs [FeatureAttention].
+	Replies *bool `json:"replies,omitzero"`
 }
 
 // HistoryPage is an ascending range of a room. It may be shorter than the limit even if there is more.
@@ -269,6 +281,8 @@ type HistoryPage struct {
 	From   uint64       `json:"from,string"`
 	To     uint64       `json:"to,string"`
 	Thread *ThreadRange `json:"thread"`
+	// Read is the member's marker, with [HistoryQuery.AroundUnread].
+	Read uint64 `json:"read,string,omitzero"`
 }
 
 // ThreadRange has the first and last [Event.ThreadSeq] of a thread.
@@ -347,6 +361,10 @@ type InboxRoom struct {
 	Mentions int  `json:"mentions,omitzero"`
 	Hidden   bool `json:"hidden,omitzero"`
 	Silenced bool `json:"silenced,omitzero"`
+	// Notify is [NotifyMentions] or [NotifyNone], and empty if the room notifies of all messages.
+	Notify string `json:"notify,omitzero"`
+	// FirstMention is the first unread message that mentions the user, or zero.
+	FirstMention uint64 `json:"first_mention,string,omitzero"`
 	// LastBlocked means that the user has blocked the author of Last. Only an [InboxView] sets it.
 	LastBlocked bool `json:"last_blocked,omitzero"`
 	Encrypted   bool `json:"encrypted,omitzero"`
@@ -363,6 +381,10 @@ type InboxChange struct {
 	Mentions int  `json:"mentions,omitzero"`
 	Hidden   bool `json:"hidden,omitzero"`
 	Silenced bool `json:"silenced,omitzero"`
+	// Notify is [NotifyMentions] or [NotifyNone], and empty if the room notifies of all messages.
+	Notify string `json:"notify,omitzero"`
+	// FirstMention is the first unread message that mentions the user, or zero.
+	FirstMention uint64 `json:"first_mention,string,omitzero"`
 }
 
 // ReadMarker is how far the user has read a room.
@@ -370,6 +392,8 @@ type ReadMarker struct {
 	Commit
 	Seq    uint64 `json:"seq,string"`
 	Unread int    `json:"unread"`
+	// Thread is the parent, if Seq and Unread are those of a thread.
+	Thread uint64 `json:"thread,string,omitzero"`
 }
 
 // Revocation voids the tokens that were issued before its time.

@@ -48,6 +48,12 @@ type WebhookData struct {
 	// Mentions lists the users whom a message mentions, or whom an edit has added. Like Offline, it leaves out those
 	// who have blocked the author, or have hidden or silenced the room.
 	Mentions []string `json:"mentions,omitempty"`
+	// MentionRoom means that the message mentions the whole room.
+	MentionRoom bool `json:"mention_room,omitempty"`
+	// RoomTitle is set for a message or an edit, if the room has a title.
+	RoomTitle string `json:"room_title,omitempty"`
+	// AuthorName is the name in the author's profile. If it is empty, show the event's author.
+	AuthorName string `json:"author_name,omitempty"`
 }
 
 // WebhookVerifier checks requests in the Standard Webhooks format. It is safe for concurrent use.

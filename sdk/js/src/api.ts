@@ -123,6 +123,11 @@ export abstract class Api {
     return this.call("read", { room, seq, ...only(conditions) });
   }
 
+  /** Moves the user's marker in the thread of the message `thread` to the reply `seq`, or to the head. */
+  readThread(room: string, thread: U64Like, seq?: U64Like, conditions?: Pick<Conditions, "epoch">): Promise<Result<"read">> {
+    return this.call("read", { room, thread, seq, ...only(conditions) });
+  }
+
   /** Hides or silences a room for this user. */
   inboxSet(room: string, change: InboxChange): Promise<Result<"inbox_set">> {
     return this.call("inbox_set", { ...change, room });

@@ -64,6 +64,10 @@ export interface RoomEvent extends Op {
   /** In history only. */
   replies?: U64;
   last_reply?: U64;
+  /** The message, or the message that this entry edits, mentions the reader. */
+  mentioned?: boolean;
+  /** In history with `current` only: the replies after the reader's marker in this thread, up to 100. */
+  unread_replies?: number;
   /** In history with `current` only. */
   edited?: { seq: U64; time: U64 };
   reactions?: { emoji: string; count: number; own?: boolean }[];
@@ -125,6 +129,10 @@ export interface HistoryOptions extends ReadOptions {
   from?: U64Like;
   before?: U64Like;
   around?: U64Like;
+  /** Around the user's read marker, which is that of the thread if one is given. It needs the feature "attention". */
+  around_unread?: boolean;
+  /** False lists only messages without a parent, and implies `current`. It needs the feature "attention". */
+  replies?: boolean;
   since_time?: U64Like;
   until_time?: U64Like;
 }
@@ -136,6 +144,8 @@ export interface HistoryPage extends Op {
   chain: string;
   older: boolean;
   newer: boolean;
+  /** With `around_unread`, a member's marker. */
+  read?: U64;
   messages: RoomEvent[];
   /** With `current`: the positions that the page covers. */
   from?: U64;
@@ -239,6 +249,10 @@ export interface Member {
 interface InboxFlags {
   /** The unread messages that mention the user. */
   mentions?: number;
+  /** The first of those messages. */
+  first_mention?: U64;
+  /** Absent if the room notifies of all messages. */
+  notify?: "mentions" | "none";
   hidden?: boolean;
   silenced?: boolean;
 }
@@ -250,6 +264,8 @@ export interface InboxChange extends Pick<Conditions, "epoch"> {
   until_message?: boolean;
   /** The room counts in no total, and webhooks do not name the user. */
   silenced?: boolean;
+  /** The messages of which the room notifies, in place of `silenced`. It needs the feature "attention". */
+  notify?: "all" | "mentions" | "none";
 }
 
 /** The user's state in a room of their inbox. */
@@ -306,6 +322,8 @@ export interface Attachment {
 }
 
 export interface SendOptions extends Mentions {
+  /** Mentions everyone. It needs the feature "attention", and a moderator, an owner or a server token. */
+  mention_room?: boolean;
   /** Up to 10 results of `upload`. They become the member `attachments` of the body, which must be an object or a text. */
   attachments?: readonly Attachment[];
 }
@@ -455,7 +473,7 @@ interface HandWrittenMethods {
     ReadOptions & { before?: U64Like; limit?: number; hidden?: boolean },
     Op & { rooms: InboxRoom[]; unread: number; mentions?: number; more: boolean; before?: U64; partial?: boolean; ops?: Op[] },
   ];
-  read: [InRoom & { seq?: U64Like; epoch?: U64Like }, Op & InRoom & { seq: U64; unread: number }];
+  read: [InRoom & { seq?: U64Like; thread?: U64Like; epoch?: U64Like }, Op & InRoom & { seq: U64; thread?: U64; unread: number }];
   inbox_set: [InRoom & InboxChange, Applied];
   user_set: [ProfileChange, Applied];
   users: [ReadOptions & { users: readonly string[] }, Op & { users: Profile[]; more: boolean }];
@@ -518,6 +536,7 @@ export interface Push {
   signal?: { user: string; body: Json };
   room_changed?: InboxState | { removed: true; hidden?: boolean };
   marker?: { user: string; seq: U64 };
+  thread_read?: { thread: U64; seq: U64; unread: number };
   blocks_changed?: Empty;
   going_away?: { delay_ms: number; jitter_ms: number };
 }

@@ -173,6 +173,12 @@ pub trait Commands {
         self.call("read", &Params::room(room).with("seq", &seq))
     }
 
+    /// Like [`Self::read`], for the replies to the message `thread`. `seq` is a position in the room. It needs the feature
+    /// `attention`.
+    fn read_thread(&self, room: &str, thread: u64, seq: Option<u64>) -> Pending<Marker> {
+        self.call("read", &Params::room(room).with("thread", &thread).with("seq", &seq))
+    }
+
     /// Hides or silences a room for the user.
     fn inbox_set(&self, room: &str, settings: InboxSettings) -> Pending<()> {
         Empty::discard(self.call("inbox_set", &settings.0.in_room(room)))

@@ -36,8 +36,8 @@ pub mod wire;
 pub use tigerchat_protocol::client::json::Hex;
 pub use tigerchat_protocol::client::{
     Backoff, Cause, Connected, Discontinuity, Edited, Entry, EntryKind, Failure, Json, Limits, Membership,
-    MessageTotals, Origin, Position, QueuedWrite, Reaction, Receipt, Role, ServerError, Start, State,
-    SubscribeOptions, Summary, Ticket, Update, is_keyed, verify_chain,
+    MessageTotals, NotifyLevel, Origin, Position, QueuedWrite, Reaction, Receipt, Role, ServerError, Start,
+    State, SubscribeOptions, Summary, Ticket, Update, is_keyed, verify_chain,
 };
 pub use tigerchat_protocol::errors::ErrorCode;
 pub use tigerchat_protocol::types::TenantId;

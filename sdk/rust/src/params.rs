@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
 
-use crate::{Attachment, Json};
+use crate::{Attachment, Json, NotifyLevel};
 
 /// The members of a command. A value that is not JSON fails the command when it is sent.
 #[derive(Clone, Debug, Default)]
@@ -81,6 +81,11 @@ impl PublishOptions {
         Self(self.0.with("mentions", users))
     }
 
+    /// Mentions everyone. It needs the feature `attention`, and a moderator, an owner or a server token.
+    pub fn mention_room(self) -> Self {
+        Self(self.0.with("mention_room", &true))
+    }
+
     /// Adds up to 10 results of `Client::upload`. They become the member `attachments` of the
     /// body, which must be an object or a text.
     pub fn attachments(self, files: &[Attachment]) -> Self {
@@ -133,6 +138,16 @@ impl HistoryQuery {
     /// The entries on both sides of this one.
     pub fn around(self, seq: u64) -> Self {
         Self(self.0.with("around", &seq))
+    }
+
+    /// The entries on both sides of the user's read marker, or of that in the thread. It needs the feature `attention`.
+    pub fn around_unread(self) -> Self {
+        Self(self.0.with("around_unread", &true))
+    }
+
+    /// Like [`Self::current`], with only the messages that have no parent. It needs the feature `attention`.
+    pub fn without_replies(self) -> Self {
+        Self(self.0.with("replies", &false))
     }
 
     /// The first entries at or after this time, in Unix nanoseconds.
@@ -282,6 +297,11 @@ impl InboxSettings {
     /// A silenced room counts in no total, and does not notify the user.
     pub fn silenced(self, is_on: bool) -> Self {
         Self(self.0.with("silenced", &is_on))
+    }
+
+    /// The messages of which the room notifies, in place of [`Self::silenced`]. It needs the feature `attention`.
+    pub fn notify(self, level: NotifyLevel) -> Self {
+        Self(self.0.with("notify", &level))
     }
 
     /// A hidden room is silent too, and leaves the list.

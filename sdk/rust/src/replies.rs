@@ -102,6 +102,9 @@ pub struct Page {
     pub thread: Option<Thread>,
     /// The entries, in ascending order.
     pub messages: Vec<Entry>,
+    /// With [`HistoryQuery::around_unread`](crate::HistoryQuery::around_unread), a member's marker.
+    #[serde(default, deserialize_with = "json::optional_number")]
+    pub read: Option<u64>,
 }
 
 /// The extent of a thread.

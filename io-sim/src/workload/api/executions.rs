@@ -61,6 +61,8 @@ struct Write {
     room: String,
     /// For a report, the epoch of the room that the edge has read.
     reported_epoch: Option<Value>,
+    /// The parent, if it is the marker of a thread.
+    thread: Option<u64>,
 }
 
 impl Requests {
@@ -135,7 +137,11 @@ fn identify(workloads: &[Workload], action: &Action<'_>, at: usize) -> Option<Wr
         }
         _ => None,
     };
-    Some(Write { at, workload, ticket, room: subject.room.into(), reported_epoch })
+    let thread = match *action {
+        Action::Person(_, PersonChange::ReadThread { thread, .. }) => Some(thread),
+        _ => None,
+    };
+    Some(Write { at, workload, ticket, thread, room: subject.room.into(), reported_epoch })
 }
 
 /// The result of a write that has an entry.
@@ -160,7 +166,7 @@ fn result_of(write: &Write, shard: ShardId, outcome: &Outcome) -> Value {
         "room_open" => json!({"epoch": epoch, "head": seq, "chain": commit_result(shard, outcome)["chain"]}),
         "room_create" | "direct_open" => json!({"room": room, "epoch": epoch, "head": seq}),
         "room_delete" => json!({"room": room, "epoch": epoch}),
-        "read" => json!({"room": room, "seq": seq, "unread": time, "index": index}),
+        "read" => json!({"room": room, "thread": write.thread, "seq": seq, "unread": time, "index": index}),
         "revoke" | "user_delete" => json!({"before": time / 1_000_000}),
         "inbox_set" | "user_set" | "block" | "unblock" | "device_set" | "device_remove"
         | "key_package_claim" => json!({"index": index}),

@@ -18,6 +18,12 @@ export interface Webhook {
     offline_truncated?: boolean;
     /** The users to notify whom a message mentions, or whom an edit has added. */
     mentions?: string[];
+    /** The message mentions the whole room. */
+    mention_room?: boolean;
+    /** For a message or an edit, if the room has a title. */
+    room_title?: string;
+    /** The name in the author's profile. Without it, show `event.author`. */
+    author_name?: string;
   };
 }
 

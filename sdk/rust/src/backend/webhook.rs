@@ -67,6 +67,13 @@ pub struct WebhookData {
     /// The users whom a message mentions, or whom an edit has added.
     #[serde(default)]
     pub mentions: Vec<String>,
+    /// The message mentions the whole room.
+    #[serde(default)]
+    pub mention_room: bool,
+    /// For a message or an edit, if the room has a title.
+    pub room_title: Option<String>,
+    /// The name in the author's profile.
+    pub author_name: Option<String>,
 }
 
 /// A webhook of any type.

@@ -31,6 +31,10 @@ pub(super) struct Target {
     pub(super) seq: Option<Json>,
     mentions: Option<Json>,
     hidden: Option<Json>,
+    mention_room: Option<Json>,
+    around_unread: Option<Json>,
+    replies: Option<Json>,
+    notify: Option<IgnoredAny>,
     regions: Option<IgnoredAny>,
     detach: Option<IgnoredAny>,
     home: Option<IgnoredAny>,
@@ -41,6 +45,8 @@ pub(super) struct Target {
     pub(super) epoch: Option<u64>,
     #[serde(deserialize_with = "json::optional_number")]
     known_epoch: Option<u64>,
+    #[serde(deserialize_with = "json::optional_number")]
+    pub(super) thread: Option<u64>,
 }
 
 impl Target {
@@ -70,6 +76,17 @@ impl Target {
         }
     }
 
+    pub(super) fn needs_attention(&self, method: &str) -> bool {
+        let is = |field: &Option<Json>, value: &str| field.as_ref().is_some_and(|it| it.as_str() == value);
+        match method {
+            "publish" => is(&self.mention_room, "true"),
+            "history" => is(&self.around_unread, "true") || is(&self.replies, "false"),
+            "inbox_set" => self.notify.is_some(),
+            "read" => self.thread.is_some(),
+            _ => false,
+        }
+    }
+
     pub(super) fn needs_global(&self) -> bool {
         self.regions.or(self.detach).or(self.home).is_some()
             || self.global.as_ref().is_some_and(|global| global.as_str() == "true")
@@ -94,6 +111,12 @@ pub fn needs_conditions(method: &str, params: &Json) -> bool {
 #[must_use]
 pub fn needs_people(method: &str, params: &Json) -> bool {
     Target::of(params).needs_people(method)
+}
+
+/// Whether a command has a member that a server without the feature `attention` would ignore.
+#[must_use]
+pub fn needs_attention(method: &str, params: &Json) -> bool {
+    Target::of(params).needs_attention(method)
 }
 
 /// Whether a command has a member that a server without the feature `global` would ignore.

@@ -53,6 +53,12 @@ pub struct Entry {
     pub replies: u64,
     #[serde(default, deserialize_with = "json::optional_number")]
     pub last_reply: Option<u64>,
+    /// The replies after the reader's marker in its thread, up to 100. Only pages of the current state have it.
+    #[serde(default, deserialize_with = "json::number")]
+    pub unread_replies: u64,
+    /// The message, or the message that this entry edits, mentions the reader.
+    #[serde(default)]
+    pub mentioned: bool,
     #[serde(deserialize_with = "json::hex")]
     pub chain: [u8; 32],
     #[serde(default, deserialize_with = "json::optional_hex")]

@@ -295,4 +295,21 @@ pub struct Membership {
     pub hidden: bool,
     /// The room counts in none of the user's totals, and does not notify them.
     pub silenced: bool,
+    /// The first unread message that mentions the user.
+    #[serde(default, deserialize_with = "json::optional_number")]
+    pub first_mention: Option<u64>,
+    /// A server without the feature `attention` reports only `silenced`.
+    pub notify: NotifyLevel,
+}
+
+/// The messages of which a room notifies a user.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum NotifyLevel {
+    None,
+    Mentions,
+    #[default]
+    #[serde(other)]
+    All,
 }

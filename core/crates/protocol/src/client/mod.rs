@@ -27,12 +27,12 @@ mod tests;
 
 pub use self::calls::is_repeatable;
 pub use self::chain::verify_chain;
-pub use self::conditions::{needs_conditions, needs_encryption, needs_global, needs_people};
+pub use self::conditions::{needs_attention, needs_conditions, needs_encryption, needs_global, needs_people};
 pub use self::config::{Backoff, Config};
 pub use self::cursor::{Start, SubscribeOptions};
 pub use self::entry::{Edited, Entry, EntryKind, Origin, Position, Reaction};
 pub use self::failure::{Failure, ServerError};
-pub use self::frames::{Limits, Membership, Receipt, Role};
+pub use self::frames::{Limits, Membership, NotifyLevel, Receipt, Role};
 pub use self::json::Json;
 pub use self::outbox::is_keyed;
 pub use self::output::{Cause, Connected, Discontinuity, Notice, Output, QueuedWrite, State, Ticket, Update};
