@@ -11,7 +11,7 @@ use super::context::{Context, Purpose};
 use super::failure::Failure;
 use super::frames::{Common, Reply};
 use super::json::{Json, quoted};
-use super::output::{Output, QueuedWrite, Ticket};
+use super::output::{Notice, Output, QueuedWrite, Ticket};
 use crate::errors::ErrorCode;
 use crate::methods::Fact;
 use crate::types::Instant;
@@ -84,7 +84,9 @@ impl Call {
         // No member has entry 1 as an unread message, because joining is an entry.
         let seq = cx.heads.get(room).filter(|head| *head > 0).or(is_offline.then_some(1))?;
         let epoch = self.target.epoch.map(|epoch| format!(r#","epoch":"{epoch}""#)).unwrap_or_default();
-        let params = Json::from_text(format!(r#"{{"room":{},"seq":"{seq}"{epoch}}}"#, quoted(room))).ok()?;
+        let thread = self.target.thread.map(|thread| format!(r#","thread":"{thread}""#)).unwrap_or_default();
+        let params =
+            Json::from_text(format!(r#"{{"room":{},"seq":"{seq}"{epoch}{thread}}}"#, quoted(room))).ok()?;
         let mut target = Target::of(&params);
         Some(cx.epochs.bind(params, &mut target))
     }
@@ -132,6 +134,10 @@ impl Call {
     fn note_room(&self, cx: &mut Context, reply: &Reply<'_>, result: &Common) {
         let Some(room) = self.target.room.as_ref().or(result.room.as_ref()) else { return };
         result.head.inspect(|head| cx.heads.set(room, *head));
+        if let Some(thread) = self.target.thread.filter(|_| self.method == "read" && reply.is_ok()) {
+            cx.notify(Notice::ThreadRead { room: room.clone(), thread });
+        }
+
         match (reply, result.epoch) {
             (Err(error), _) => cx.epochs.on_error(room, &self.target, error),
             (_, Some(_)) if self.method == "room_delete" => cx.epochs.forget(room, result.epoch),
@@ -179,6 +185,7 @@ impl Calls {
         for (ticket, call) in &mut self.0 {
             let old = &call.target;
             if old.room == new.room
+                && old.thread == new.thread
                 && old.bound_epoch() == new.bound_epoch()
                 && old.position() <= new.position()
             {
@@ -191,6 +198,11 @@ impl Calls {
     pub(super) fn restore(&mut self, cx: &Context, marker: QueuedWrite, target: Target) {
         let call = Call::new(cx, &marker.method, marker.params, target);
         self.0.insert(marker.ticket, Call { deadline: None, is_stored: true, ..call });
+    }
+
+    /// Forgets a marker that was taken over from the store, and leaves it there.
+    pub(super) fn disown(&mut self, ticket: Ticket) {
+        self.0.remove(&ticket);
     }
 
     pub(super) fn advance(&mut self, cx: &mut Context, is_connected: bool) {

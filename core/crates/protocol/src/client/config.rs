@@ -32,6 +32,12 @@ pub struct Config {
     pub has_token_source: bool,
     /// The driver calls [`Session::take_notices`](super::Session::take_notices). Otherwise none are kept.
     pub takes_notices: bool,
+    /// The user that tokens must belong to. By default it is that of the first token.
+    pub user: Option<String>,
+    /// The tenant that tokens must belong to. By default it is that of the first token. It needs `checks_tenant`.
+    pub tenant: Option<TenantId>,
+    /// Asks for the tenant of each new token, before the connection is reported or used.
+    pub checks_tenant: bool,
 }
 
 impl Default for Config {
@@ -48,6 +54,9 @@ impl Default for Config {
             acting_as: None,
             has_token_source: false,
             takes_notices: false,
+            user: None,
+            tenant: None,
+            checks_tenant: false,
         }
     }
 }

@@ -13,7 +13,7 @@ use super::json::quoted;
 use super::output::{Cause, Connected, Output, State};
 use crate::errors::ErrorCode;
 use crate::methods::Feature;
-use crate::types::Instant;
+use crate::types::{Instant, TenantId};
 
 /// Consecutive refusals of tokens after which the session ends, unless their source has worked before.
 const REFUSED_TOKENS_MAX: u32 = 3;
@@ -89,6 +89,11 @@ pub(super) struct Connection {
     refresh_at: Instant,
     expires: Instant,
     pub(super) user: Option<String>,
+    pub(super) tenant: Option<TenantId>,
+    /// The tenant of the current token has been checked. An edge refuses a `refresh` that would change it.
+    is_tenant_checked: bool,
+    /// While the tenant is being checked: the news of the connection, which the application gets afterwards.
+    withheld: Option<Vec<Output>>,
     ping: Duration,
     /// When the last frame arrived, or the ping that followed it was sent.
     last_received: Instant,
@@ -110,6 +115,9 @@ impl Connection {
             refresh_at: NEVER,
             expires: NEVER,
             user: None,
+            tenant: cx.config.tenant,
+            is_tenant_checked: false,
+            withheld: None,
             ping: Duration::MAX,
             last_received: cx.now,
             has_pinged: false,
@@ -117,7 +125,7 @@ impl Connection {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        matches!(self.phase, Phase::Ready(_))
+        matches!(self.phase, Phase::Ready(_)) && self.withheld.is_none()
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -183,7 +191,8 @@ impl Connection {
     }
 
     fn refresh_deadline(&self) -> Instant {
-        if self.awaits_token || self.next_token.is_some() { NEVER } else { self.refresh_at }
+        let is_busy = self.awaits_token || self.next_token.is_some() || self.withheld.is_some();
+        if is_busy { NEVER } else { self.refresh_at }
     }
 
     fn request_token(&mut self, cx: &mut Context) {
@@ -205,6 +214,13 @@ impl Connection {
             (Err(what), false) => return Err(Cause::NoToken(what).into()),
         }
         Ok(())
+    }
+
+    /// Takes the token for the next connection, in place of any that was requested.
+    pub(super) fn set_token(&mut self, text: String) {
+        self.token = Some(Token { text, was_accepted: false });
+        self.next_token = None;
+        self.awaits_token = false;
     }
 
     /// Plans the next refresh for when one part in `parts` of the token's remaining time is left.
@@ -234,6 +250,8 @@ impl Connection {
 
     pub(super) fn on_open(&mut self, cx: &mut Context) {
         let (Phase::Dialing(_), Some(token)) = (self.phase, &self.token) else { return };
+        self.is_tenant_checked &= token.was_accepted;
+
         let mut params = format!(r#""token":{}"#, quoted(&token.text));
         for (name, value) in [("cluster", cx.cluster.current()), ("as", cx.config.acting_as.as_ref())] {
             params.extend(value.map(|value| format!(r#","{name}":{}"#, quoted(value))));
@@ -251,7 +269,8 @@ impl Connection {
     pub(super) fn on_welcome(&mut self, cx: &mut Context, welcome: Welcome) -> Result<(), End> {
         let Welcome { user, cluster, recoveries, ping_ms, server_time, expires_at, limits, features } =
             welcome;
-        if *self.user.get_or_insert_with(|| user.clone()) != user {
+        let is_unexpected = cx.config.user.as_ref().is_some_and(|expected| *expected != user);
+        if is_unexpected || *self.user.get_or_insert_with(|| user.clone()) != user {
             return Err(End::Stop(Failure::UserChanged));
         }
         (cx.limits, cx.edge_clock, cx.edge_lead_ms) = (limits, (cx.now, server_time), 0);
@@ -267,13 +286,36 @@ impl Connection {
         cx.has_encryption = is_listed(Feature::Encryption);
         cx.has_attention = is_listed(Feature::Attention);
         cx.needs_presence = false;
-        cx.emit(Output::State(State::Connected(Connected {
-            edge: self.edge,
-            user,
-            cluster,
-            limits,
-            features,
-        })));
+
+        if cx.config.checks_tenant && !self.is_tenant_checked {
+            self.withheld = Some(Vec::new());
+            cx.send(Purpose::Identify, "whoami", "{}");
+        }
+        self.report(
+            cx,
+            Output::State(State::Connected(Connected { edge: self.edge, user, cluster, limits, features })),
+        );
+        Ok(())
+    }
+
+    /// Passes on news of the connection, once its tenant is checked.
+    pub(super) fn report(&mut self, cx: &mut Context, output: Output) {
+        match &mut self.withheld {
+            Some(withheld) => withheld.push(output),
+            None => cx.emit(output),
+        }
+    }
+
+    /// Handles the result of `whoami`. Users of two tenants can have the same name.
+    pub(super) fn on_identified(&mut self, cx: &mut Context, tenant: Option<TenantId>) -> Result<(), End> {
+        if tenant.is_some_and(|tenant| *self.tenant.get_or_insert(tenant) != tenant) {
+            return Err(End::Stop(Failure::UserChanged));
+        }
+
+        self.is_tenant_checked = true;
+        for output in self.withheld.take().unwrap_or_default() {
+            cx.emit(output);
+        }
         Ok(())
     }
 
@@ -353,6 +395,7 @@ impl Connection {
             cx.emit(Output::HangUp);
         }
         cx.in_flight.clear();
+        self.withheld = None;
         if let Some(token) = self.next_token.take() {
             self.token = Some(Token { was_accepted: false, ..token });
         }

@@ -29,6 +29,8 @@ const ENVELOPE: usize = 72;
 #[derive(Debug)]
 pub(super) enum Purpose {
     Connect,
+    /// The `whoami` that follows `connect`.
+    Identify,
     Refresh,
     Ping,
     Write(String, Ticket),

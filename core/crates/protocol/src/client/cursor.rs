@@ -49,6 +49,9 @@ pub struct SubscribeOptions {
     /// To resume `reaction_counts` with [`Start::After`]: the last [`Summary::counted`], or else the `seq` after which the
     /// first subscription began. By default, no summary is due for the entries up to the start.
     pub counted: Option<u64>,
+    /// The user cannot see the room, and so is still notified of its messages. It takes effect if all subscriptions to
+    /// the room ask for it, and if the server has the feature `attention`.
+    pub background: bool,
 }
 
 impl From<Start> for SubscribeOptions {
@@ -65,6 +68,7 @@ pub(super) struct Stream {
     pub(super) markers: bool,
     pub(super) omits_presence: bool,
     pub(super) has_summaries: bool,
+    pub(super) is_background: bool,
     /// The summaries to come cover every entry after this one.
     pub(super) summarized: u64,
     pub(super) epoch: u64,
@@ -85,6 +89,16 @@ impl Stream {
     }
 }
 
+/// How a subscription continues after a lost connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Resumption {
+    Automatic,
+    /// The next lost connection makes it [`Self::Held`].
+    OnRequest,
+    /// It waits for the application.
+    Held,
+}
+
 /// The application's side of a subscription.
 #[derive(Debug)]
 pub(super) struct Cursor {
@@ -103,7 +117,9 @@ pub(super) struct Cursor {
     /// The epoch of a position that was beyond the head. The room is shorter if it still has this epoch, and was
     /// deleted otherwise.
     doubted_epoch: Option<u64>,
-    pub(super) is_paused: bool,
+    /// The application has yet to take its updates.
+    pub(super) is_behind: bool,
+    pub(super) resumption: Resumption,
     /// It receives the pushes of the stream.
     pub(super) is_reading: bool,
     /// The position is known to be valid on this connection.
@@ -126,9 +142,22 @@ impl Cursor {
             skip_to: 0,
             is_restored: false,
             doubted_epoch: None,
-            is_paused: false,
+            is_behind: false,
+            resumption: Resumption::Automatic,
             is_reading: false,
             is_checked: false,
+        }
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.is_behind || self.resumption == Resumption::Held
+    }
+
+    pub(super) fn on_disconnect(&mut self) {
+        self.is_reading = false;
+        self.is_checked = false;
+        if self.resumption == Resumption::OnRequest {
+            self.resumption = Resumption::Held;
         }
     }
 
@@ -166,6 +195,7 @@ impl Cursor {
         }
         params.extend(stream.thread.map(|thread| format!(r#","thread":"{thread}""#)));
         params += if stream.markers { r#","markers":true"# } else { "" };
+        params += if stream.is_background { r#","background":true"# } else { "" };
 
         if stream.has_summaries {
             params += r#","reactions":"counts""#;

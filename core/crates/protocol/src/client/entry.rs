@@ -21,7 +21,7 @@ pub struct Position {
 }
 
 /// A message, or a change to a message, a member or the room.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Entry {
     /// Its position in the room, from 1 and without gaps.
@@ -39,7 +39,7 @@ pub struct Entry {
     pub time: u64,
     pub author: String,
     /// Its idempotency key.
-    #[serde(deserialize_with = "json::hex")]
+    #[serde(serialize_with = "json::write_hex", deserialize_with = "json::hex")]
     pub key: [u8; 16],
     pub kind: EntryKind,
     /// The message that it replies to, edits or reacts to.
@@ -59,16 +59,16 @@ pub struct Entry {
     /// The message, or the message that this entry edits, mentions the reader.
     #[serde(default)]
     pub mentioned: bool,
-    #[serde(deserialize_with = "json::hex")]
+    #[serde(serialize_with = "json::write_hex", deserialize_with = "json::hex")]
     pub chain: [u8; 32],
-    #[serde(default, deserialize_with = "json::optional_hex")]
+    #[serde(default, serialize_with = "json::write_optional_hex", deserialize_with = "json::optional_hex")]
     pub salt: Option<[u8; 16]>,
     /// For an erased message, the digest of its former salt and body.
-    #[serde(default, deserialize_with = "json::optional_hex")]
+    #[serde(default, serialize_with = "json::write_optional_hex", deserialize_with = "json::optional_hex")]
     pub content: Option<[u8; 32]>,
     pub content_type: String,
     /// `None` if the message was erased.
-    #[serde(default, deserialize_with = "json::present")]
+    #[serde(default, deserialize_with = "json::present", skip_serializing_if = "Option::is_none")]
     pub body: Option<Json>,
     /// The latest edit. Only pages of the current state have it.
     pub edited: Option<Edited>,
@@ -106,8 +106,8 @@ impl Entry {
 }
 
 /// What an entry is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(from = "u8")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "u8", into = "u8")]
 #[non_exhaustive]
 pub enum EntryKind {
     Message,
@@ -157,7 +157,7 @@ impl From<EntryKind> for u8 {
 }
 
 /// Where an entry of a global room was written.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Origin {
     pub region: String,
@@ -168,7 +168,7 @@ pub struct Origin {
     #[serde(deserialize_with = "json::number")]
     pub stamp: u64,
     /// The same in all regions. Sorting by it gives the merged order.
-    #[serde(deserialize_with = "json::hex")]
+    #[serde(serialize_with = "json::write_hex", deserialize_with = "json::hex")]
     pub id: [u8; 16],
     /// The entry has changed nothing in this copy. Do not apply it.
     #[serde(default)]
@@ -176,7 +176,7 @@ pub struct Origin {
 }
 
 /// The entry that last edited a message.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Edited {
     #[serde(deserialize_with = "json::number")]
@@ -187,7 +187,7 @@ pub struct Edited {
 }
 
 /// The reactions of one kind to a message.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Reaction {
     pub emoji: String,

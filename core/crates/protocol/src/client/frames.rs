@@ -73,6 +73,7 @@ pub(super) struct Push<'a> {
     pub(super) presence_count: Option<PresenceCount>,
     pub(super) signal: Option<Signal>,
     pub(super) marker: Option<Marker>,
+    pub(super) thread_read: Option<ThreadRead>,
     pub(super) blocks_changed: Option<IgnoredAny>,
     #[serde(borrow)]
     pub(super) room_changed: Option<&'a RawValue>,
@@ -143,6 +144,23 @@ pub(super) struct GoingAway {
     pub(super) jitter_ms: u64,
 }
 
+/// A thread's marker that another connection of the user has moved.
+#[derive(Clone, Copy, Deserialize)]
+pub(super) struct ThreadRead {
+    #[serde(deserialize_with = "json::number")]
+    pub(super) thread: u64,
+    #[serde(deserialize_with = "json::number")]
+    pub(super) seq: u64,
+    #[serde(default, deserialize_with = "json::number")]
+    pub(super) unread: u64,
+}
+
+/// The result of `whoami`. The first releases do not name the tenant.
+#[derive(Deserialize)]
+pub(super) struct Identity {
+    pub(super) tenant: Option<u32>,
+}
+
 /// The members that any result may have.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -153,6 +171,7 @@ pub(super) struct Common {
     #[serde(deserialize_with = "json::optional_number")]
     pub(super) expires_at: Option<u64>,
     pub(super) removed: bool,
+    pub(super) hidden: bool,
     pub(super) room: Option<String>,
     #[serde(deserialize_with = "json::optional_number")]
     pub(super) epoch: Option<u64>,
@@ -271,7 +290,7 @@ pub enum Role {
 }
 
 /// The user's own state in a room.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Membership {

@@ -116,6 +116,11 @@ pub fn hex<'de, D: Deserializer<'de>, const N: usize>(from: D) -> Result<[u8; N]
     Ok(bytes)
 }
 
+/// For `serialize_with`: the form that [`hex`] reads.
+pub fn write_hex<S: Serializer, const N: usize>(bytes: &[u8; N], to: S) -> Result<S::Ok, S::Error> {
+    to.collect_str(&Hex(bytes))
+}
+
 pub(super) fn optional_hex<'de, D: Deserializer<'de>, const N: usize>(
     from: D,
 ) -> Result<Option<[u8; N]>, D::Error> {

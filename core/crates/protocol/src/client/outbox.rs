@@ -183,6 +183,15 @@ impl Outbox {
         item.is_some()
     }
 
+    /// Forgets a write, and leaves it in the store.
+    pub(super) fn disown(&mut self, cx: &mut Context, ticket: Ticket) {
+        let is_it = |item: &Item| item.write.ticket == ticket;
+        if self.rooms.values_mut().find_map(|queue| queue.remove(queue.iter().position(is_it)?)).is_some() {
+            self.len -= 1;
+            cx.emit(Output::Written(ticket, Err(Failure::UserChanged)));
+        }
+    }
+
     /// Sends what is due. There must be a connection.
     pub(super) fn advance(&mut self, cx: &mut Context) {
         for (room, queue) in &mut self.rooms {

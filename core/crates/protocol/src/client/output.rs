@@ -81,6 +81,10 @@ pub enum Notice {
     Delayed(Ticket, ServerError),
     /// The user's blocks may have changed.
     BlocksChanged,
+    /// The user is no longer a member of this room.
+    Removed(String),
+    /// The user has moved the marker of a thread: in this session, or elsewhere while it subscribes to the room.
+    ThreadRead { room: String, thread: u64 },
 }
 
 /// The state of the connection.
@@ -162,6 +166,8 @@ pub enum Update {
     Marker { user: String, seq: u64 },
     /// The totals of entries that were left out.
     Summary(Summary),
+    /// Another connection of the user has read the replies to `thread` up to `seq`, which leaves `unread` of them.
+    ThreadRead { thread: u64, seq: u64, unread: u64 },
 }
 
 /// A break in a room's history that resuming cannot hide.

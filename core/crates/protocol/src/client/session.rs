@@ -2,22 +2,23 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::calls::Calls;
 use super::conditions::Target;
 use super::config::Config;
 use super::connection::{Connection, End};
 use super::context::{Context, Purpose};
-use super::cursor::SubscribeOptions;
+use super::cursor::{Resumption, SubscribeOptions};
 use super::failure::Failure;
-use super::frames::{self, Common, Frame, Garbled, Push, Reply};
+use super::frames::{self, Common, Frame, Garbled, Identity, Push, Reply};
 use super::json::{Json, Text};
 use super::outbox::{Outbox, is_keyed};
 use super::output::{Cause, Notice, Output, QueuedWrite, Ticket};
 use super::subscription::Subscriptions;
 use crate::errors::ErrorCode;
 use crate::methods::Fact;
-use crate::types::Instant;
+use crate::types::{Instant, TenantId};
 
 impl From<Garbled> for End {
     fn from(_: Garbled) -> Self {
@@ -97,6 +98,19 @@ impl Session {
         self.outbox.cancel(&mut self.cx, ticket)
     }
 
+    /// Gives up a saved write or marker of another user, and leaves it in the store. A write ends with
+    /// [`Failure::UserChanged`]. To keep it from being sent, call this between the input that makes
+    /// [`Self::is_connected`] true and the next [`Self::advance`].
+    pub fn disown(&mut self, ticket: Ticket) {
+        self.outbox.disown(&mut self.cx, ticket);
+        self.calls.disown(ticket);
+    }
+
+    /// Issues no ticket up to this one, for a store that holds more than the session was given.
+    pub fn skip_tickets(&mut self, last: Ticket) {
+        self.last_ticket = self.last_ticket.max(last.0);
+    }
+
     /// A room's unresolved writes, in order.
     pub fn writes(&self, room: &str) -> impl Iterator<Item = &QueuedWrite> {
         self.outbox.writes(room)
@@ -106,6 +120,17 @@ impl Session {
     #[must_use]
     pub fn user(&self) -> Option<&str> {
         self.connection.user.as_deref()
+    }
+
+    /// The user's tenant, if it is configured or [checked](Config::checks_tenant).
+    #[must_use]
+    pub fn tenant(&self) -> Option<TenantId> {
+        self.connection.tenant
+    }
+
+    #[must_use]
+    pub fn is_connected(&self) -> bool {
+        self.connection.is_ready()
     }
 
     /// Calls a method that is not [`is_keyed`] or has its own key, and retries it where that is harmless.
@@ -139,6 +164,29 @@ impl Session {
     /// Leaves a room while the application is behind, or resumes it from the same position.
     pub fn set_paused(&mut self, ticket: Ticket, is_paused: bool) {
         self.subscriptions.set_paused(ticket, is_paused);
+    }
+
+    /// Lets a subscription run until the connection is next lost, and then holds it until the next call. The
+    /// application can thus measure a gap before the edge replays it.
+    pub fn run_until_disconnect(&mut self, ticket: Ticket) {
+        if let Some(cursor) = self.subscriptions.cursor(ticket) {
+            cursor.resumption = Resumption::OnRequest;
+        }
+    }
+
+    /// Changes [`SubscribeOptions::background`].
+    pub fn set_background(&mut self, ticket: Ticket, is_background: bool) {
+        if let Some(cursor) = self.subscriptions.cursor(ticket) {
+            cursor.options.background = is_background;
+        }
+    }
+
+    /// Logs in again with this token. It takes a new connection, because an edge refuses the `refresh` of another
+    /// user, and the session would then continue as the first. An unanswered [`Output::NeedToken`] needs no answer.
+    pub fn set_token(&mut self, now: Instant, token: String) {
+        self.cx.now = now;
+        self.connection.set_token(token);
+        self.check(Err(End::Move(Cause::Transport("the token was replaced".into()), Duration::ZERO)));
     }
 
     /// Ends the session. Unresolved writes stay in the store.
@@ -256,7 +304,8 @@ impl Session {
             cx.epochs.learn(room, epoch);
             common.head.inspect(|head| cx.heads.set(room, *head));
         }
-        let is_for_shard = !matches!(purpose, Purpose::Connect | Purpose::Refresh | Purpose::Ping);
+        let is_for_shard =
+            !matches!(purpose, Purpose::Connect | Purpose::Identify | Purpose::Refresh | Purpose::Ping);
         let verdict = if is_for_shard { self.connection.on_reply(cx, reply.as_ref().err()) } else { Ok(()) };
         match (purpose, reply) {
             (Purpose::Connect, Ok(result)) => self.connection.on_welcome(cx, frames::parse(result)?)?,
@@ -270,6 +319,10 @@ impl Session {
                 (cx.commit_ms, cx.epochs, cx.heads) = Default::default();
                 self.outbox.end_searches();
                 return Err(error.into());
+            }
+            (Purpose::Identify, reply) => {
+                let Identity { tenant } = frames::parse(reply?)?;
+                self.connection.on_identified(cx, tenant.map(TenantId))?;
             }
             (Purpose::Refresh, reply) => self.connection.on_refreshed(cx, reply.map(|_| common.expires_at)),
             (Purpose::Ping, _) => {}
@@ -290,13 +343,21 @@ impl Session {
         }
         let Some(Text(room)) = push.room.take() else { return Ok(()) };
         if let Some(state) = push.room_changed {
-            let Common { removed, head, .. } = frames::parse(state)?;
+            let Common { removed, hidden, head, .. } = frames::parse(state)?;
             match head {
                 Some(head) => cx.heads.set(&room, head),
                 None => cx.heads.remove(&room),
             }
-            cx.emit(Output::Inbox(room.into_owned(), (!removed).then(|| frames::parse(state)).transpose()?));
+            if removed && !hidden {
+                cx.notify(Notice::Removed(String::from(&*room)));
+            }
+
+            let state = (!removed).then(|| frames::parse(state)).transpose()?;
+            self.connection.report(cx, Output::Inbox(room.into_owned(), state));
             return Ok(());
+        }
+        if let Some(marker) = push.thread_read {
+            cx.notify(Notice::ThreadRead { room: String::from(&*room), thread: marker.thread });
         }
         if let Some(entry) = &push.event {
             cx.raise_floor(entry.shard, entry.op);

@@ -39,6 +39,9 @@ enum Command {
     /// At the position of the cursor with this ticket.
     Subscribe(Ticket),
     Unsubscribe,
+    Attention {
+        is_background: bool,
+    },
     /// For the list that the room had begun this many times.
     Presence(u64),
 }
@@ -64,6 +67,11 @@ impl Room {
                 let Some((ticket, params)) = self.plan_stream(cx, name) else { return };
                 (Command::Subscribe(ticket), "subscribe", params)
             }
+            (Remote::Open, _) if self.is_background(cx) != self.stream.is_background => {
+                let is_background = !self.stream.is_background;
+                let params = format!(r#"{{"room":{},"background":{is_background}}}"#, quoted(name));
+                (Command::Attention { is_background }, "attention", params)
+            }
             (Remote::Open, None) => return,
             (Remote::Open, Some(roster)) => {
                 (Command::Presence(self.listings), "presence", roster.params(name))
@@ -79,9 +87,13 @@ impl Room {
         cx.send(Purpose::Room(name.into()), method, params);
     }
 
+    fn is_background(&self, cx: &Context) -> bool {
+        cx.has_attention && self.cursors.iter().all(|cursor| cursor.is_paused() || cursor.options.background)
+    }
+
     /// Chooses the next `subscribe`: at a position that the edge has yet to check, or else at the lowest.
     fn plan_stream(&mut self, cx: &Context, name: &str) -> Option<(Ticket, String)> {
-        let active = || self.cursors.iter().filter(|cursor| !cursor.is_paused);
+        let active = || self.cursors.iter().filter(|cursor| !cursor.is_paused());
         let lead = active().min_by_key(|cursor| (cursor.is_checked, cursor.seq()))?;
         let thread = lead.options.thread;
         self.stream = Stream {
@@ -90,6 +102,7 @@ impl Room {
             markers: active().any(|cursor| cursor.options.markers),
             omits_presence: !cx.needs_presence && active().all(|cursor| cursor.options.presence_none),
             has_summaries: active().all(|cursor| cursor.takes_summaries(cx)),
+            is_background: self.is_background(cx),
             ..Stream::default()
         };
         Some((lead.ticket, lead.params(cx, name, &self.stream)))
@@ -102,7 +115,7 @@ impl Room {
             if cursor.options.markers && !cx.has_people {
                 return Err(ErrorCode::Unsupported.into());
             }
-            if is_open && !cursor.is_reading && !cursor.is_paused {
+            if is_open && !cursor.is_reading && !cursor.is_paused() {
                 serves_all &= cursor.join(cx, stream);
                 should_list |= cursor.options.list_presence && stream.is_live;
             }
@@ -181,10 +194,12 @@ impl Room {
 
     fn on_reply(&mut self, cx: &mut Context, name: &str, reply: Reply<'_>) -> Result<(), Garbled> {
         let Some(command) = self.in_flight.take() else { return Ok(()) };
-        let leads = |cursor: &Cursor| command == Command::Subscribe(cursor.ticket) && !cursor.is_paused;
+        let leads = |cursor: &Cursor| command == Command::Subscribe(cursor.ticket) && !cursor.is_paused();
         match (command, reply) {
             (_, Err(error)) if error.temporary => self.postpone(cx, &error),
             (Command::Unsubscribe, _) => self.remote = Remote::Absent,
+            // A permanent refusal means that the stream has ended.
+            (Command::Attention { is_background }, _) => self.stream.is_background = is_background,
             (Command::Subscribe(_), Ok(result)) => {
                 let reply = frames::parse(result)?;
                 self.remote = if self.cursors.iter().any(leads) { Remote::Open } else { Remote::Stale };
@@ -258,6 +273,8 @@ impl Room {
             self.report(cx, &Update::Signal { user, body });
         } else if let Some(frames::Marker { user, seq }) = push.marker {
             self.report(cx, &Update::Marker { user, seq });
+        } else if let Some(frames::ThreadRead { thread, seq, unread }) = push.thread_read {
+            self.report(cx, &Update::ThreadRead { thread, seq, unread });
         }
         if is_continuous {
             self.failures = 0;
@@ -287,6 +304,10 @@ impl Subscriptions {
             .find_map(|room| Some((room.cursors.iter().position(|it| it.ticket == ticket)?, room)))
     }
 
+    pub(super) fn cursor(&mut self, ticket: Ticket) -> Option<&mut Cursor> {
+        self.find(ticket).map(|(at, room)| &mut room.cursors[at])
+    }
+
     pub(super) fn remove(&mut self, ticket: Ticket) {
         if let Some((at, room)) = self.find(ticket) {
             room.cursors.remove(at);
@@ -296,7 +317,7 @@ impl Subscriptions {
 
     pub(super) fn set_paused(&mut self, ticket: Ticket, is_paused: bool) {
         if let Some((at, room)) = self.find(ticket) {
-            room.cursors[at].is_paused = is_paused;
+            room.cursors[at].is_behind = is_paused;
             room.cursors[at].is_reading &= !is_paused;
             room.on_left();
         }
@@ -335,9 +356,7 @@ impl Subscriptions {
     pub(super) fn on_disconnect(&mut self) {
         for room in self.0.values_mut() {
             *room = Room { cursors: core::mem::take(&mut room.cursors), ..Room::default() };
-            room.cursors
-                .iter_mut()
-                .for_each(|cursor| (cursor.is_reading, cursor.is_checked) = (false, false));
+            room.cursors.iter_mut().for_each(Cursor::on_disconnect);
         }
     }
 

@@ -1,7 +1,9 @@
 //! Tests of a session against a scripted edge.
 
+mod attention;
 mod conditions;
 mod connection;
+mod identity;
 mod outbox;
 mod subscription;
 
