@@ -9,12 +9,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tigerchat_client::backend::{Admin, Claims, Right, Signer};
 use tigerchat_client::views::{
-    Delivery, InboxOptions, InboxValue, InboxView, Message, MessageId, Timeline, TimelineOptions,
-    TimelineValue, ViewStatus,
+    Action, Anchor, Delivery, InboxOptions, InboxValue, InboxView, MembersValue, MembersView, Message,
+    MessageChange, MessageId, RoomValue, RoomView, Timeline, TimelineOptions, TimelineValue, ViewStatus,
 };
 use tigerchat_client::{
-    Client, Commands, Discontinuity, Error, Failure, FileStore, Hex, InboxRoom, Json, Pending, Position,
-    PublishOptions, Receipt, Start, State, Subscription, TenantId, Ticket, Update, is_keyed,
+    Client, Commands, Discontinuity, Error, FailedWrite, Failure, FileStore, Hex, InboxRoom, Json, Pending,
+    Position, PublishOptions, Receipt, Start, State, Subscription, TenantId, Ticket, Update, is_keyed,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -58,12 +58,40 @@ struct Line {
     limit: Option<u32>,
     side: String,
     message: String,
+    at: Option<String>,
+    replies: Option<bool>,
+    notices: bool,
+    background: bool,
+    mention_room: bool,
+    entry: String,
+    emoji: String,
+    remove: bool,
 }
 
 impl Line {
     fn publish_options(&self) -> PublishOptions {
-        let Some(users) = &self.mentions else { return PublishOptions::default() };
-        PublishOptions::default().mentions(&users.iter().map(String::as_str).collect::<Vec<_>>())
+        let options = PublishOptions::default();
+        let options = if self.mention_room { options.mention_room() } else { options };
+        let Some(users) = &self.mentions else { return options };
+        options.mentions(&users.iter().map(String::as_str).collect::<Vec<_>>())
+    }
+
+    fn anchor(&self) -> Outcome<Anchor> {
+        Ok(match self.at.as_deref() {
+            None | Some("end") => Anchor::End,
+            Some("unread") => Anchor::Unread,
+            Some(seq) => Anchor::Message(seq.parse()?),
+        })
+    }
+
+    fn timeline_options(&self) -> Outcome<TimelineOptions> {
+        let thread = self.thread.as_deref().map_or(Ok(0), str::parse)?;
+        let options = TimelineOptions::default().thread(thread).at(self.anchor()?);
+        let options = self.page_size.into_iter().fold(options, TimelineOptions::page_size);
+        let options = self.limit.into_iter().fold(options, TimelineOptions::limit);
+        let options = if self.replies == Some(false) { options.without_replies() } else { options };
+        let options = if self.notices { options.notices() } else { options };
+        Ok(if self.background { options.background() } else { options })
     }
 }
 
@@ -71,6 +99,50 @@ impl Line {
 enum View {
     Timeline(Timeline, TimelineValue),
     Inbox(InboxView, InboxValue),
+    Room(RoomView, RoomValue),
+    Members(MembersView, MembersValue),
+}
+
+impl View {
+    fn latest(&mut self) -> Value {
+        match self {
+            Self::Inbox(inbox, value) => {
+                take_if_ready(inbox.next(), value);
+                let InboxValue { status, rooms, unread, mentions, has_more, cached, .. } = value;
+                let rooms: Vec<&InboxRoom> = rooms.iter().map(|room| &**room).collect();
+                let value = json!({
+                    "rooms": rooms, "unread": unread, "mentions": mentions, "has_more": has_more, "cached": cached,
+                });
+                with_status(value, status)
+            }
+            Self::Timeline(timeline, value) => {
+                take_if_ready(timeline.next(), value);
+                let TimelineValue { status, messages, has_older, has_newer, cached, first_unread, .. } =
+                    value;
+                let messages: Vec<_> = messages.iter().map(|message| message_json(message)).collect();
+                let value = json!({
+                    "messages": messages, "has_older": has_older, "has_newer": has_newer, "cached": cached,
+                    "first_unread": first_unread,
+                });
+                with_status(value, status)
+            }
+            Self::Room(room, value) => {
+                take_if_ready(room.next(), value);
+                let info = value
+                    .info
+                    .as_ref()
+                    .map(|it| json!({"title": it.title, "meta": it.meta, "role": it.membership.role}));
+                with_status(json!({"info": info}), &value.status)
+            }
+            Self::Members(list, value) => {
+                take_if_ready(list.next(), value);
+                let MembersValue { status, members, count, has_more, .. } = value;
+                let members: Vec<_> =
+                    members.iter().map(|it| json!({"user": it.user, "role": it.role})).collect();
+                with_status(json!({"members": members, "count": count, "has_more": has_more}), status)
+            }
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -119,22 +191,16 @@ impl Driver {
                     let _ = reader.await;
                 }
             }
-            "publish" => {
-                let mut write = self.client()?.publish_with(&line.room, &line.body, line.publish_options());
-                self.tickets.extend(write.ticket().map(|ticket| (line.id.to_string(), ticket)));
-                tokio::spawn(async move {
-                    if write.stored().await {
-                        print(&json!({"type": "queued", "id": line.id}));
-                    }
-                    report(&line.id, write.await.map(receipt));
-                });
+            "publish" | "change" => self.write(line)?,
+            "set_token" | "background" | "logout" | "failed" | "failed_retry" | "failed_cancel" => {
+                self.use_state(line).await?;
             }
             "cancel" => {
                 let ticket = self.tickets.get(&line.target.to_string()).ok_or("unknown target")?;
                 report(&line.id, Ok(json!({"cancelled": self.client()?.cancel(*ticket)})));
             }
             "read" => report_later(line.id, self.client()?.read(&line.room, Some(line.seq.parse()?))),
-            "timeline" | "inbox" => self.open_view(line)?,
+            "timeline" | "inbox" | "room" | "members" => self.open_view(line)?,
             "view_close" => report(&line.id, Ok(json!({"closed": self.views.remove(&line.view).is_some()}))),
             action if action.starts_with("view_") => self.use_view(line).await?,
             "call" => call(self.client()?, line),
@@ -146,6 +212,49 @@ impl Driver {
             "pause" | "resume" => drop(self.is_paused.send_replace(line.action == "pause")),
             other => return Err(format!("unknown command {other}").into()),
         }
+        Ok(())
+    }
+
+    fn write(&mut self, line: Line) -> Outcome {
+        let client = self.client()?;
+        let mut write = match &*line.method {
+            "edit" => client.edit(&line.room, line.seq.parse()?, &line.body),
+            "react" if line.remove => client.unreact(&line.room, line.seq.parse()?, &line.emoji),
+            "react" => client.react(&line.room, line.seq.parse()?, &line.emoji),
+            "erase" => client.erase(&line.room, line.seq.parse()?),
+            _ => client.publish_with(&line.room, &line.body, line.publish_options()),
+        };
+
+        self.tickets.extend(write.ticket().map(|ticket| (line.id.to_string(), ticket)));
+        tokio::spawn(async move {
+            if write.stored().await {
+                print(&json!({"type": "queued", "id": line.id}));
+            }
+            report(&line.id, write.await.map(receipt));
+        });
+        Ok(())
+    }
+
+    async fn use_state(&self, line: Line) -> Outcome {
+        let client = self.client()?;
+        let outcome = match &*line.action {
+            "set_token" => {
+                client.set_token(line.token);
+                Ok(Value::Null)
+            }
+            "background" => {
+                client.set_background(line.background);
+                Ok(Value::Null)
+            }
+            "logout" => client.logout().await.map(|()| Value::Null),
+            "failed_retry" => Ok(json!({"stored": client.retry(Ticket(line.entry.parse()?)).stored().await})),
+            "failed_cancel" => {
+                let is_cancelled = client.cancel(Ticket(line.entry.parse()?));
+                client.saved().await.map(|()| json!({"cancelled": is_cancelled}))
+            }
+            _ => Ok(json!({"failed": Vec::from_iter(client.failed().iter().map(failed_json))})),
+        };
+        report(&line.id, outcome);
         Ok(())
     }
 
@@ -167,6 +276,9 @@ impl Driver {
         if let Some(id) = line.cluster {
             builder = builder.cluster(id);
         }
+        if !line.user.is_empty() {
+            builder = builder.user(line.user);
+        }
         if line.verify {
             builder = builder.verify_chain(TenantId(1));
         }
@@ -186,15 +298,22 @@ impl Driver {
     }
 
     fn open_view(&mut self, line: Line) -> Outcome {
-        let view = if line.action == "inbox" {
-            let options = line.page_size.into_iter().fold(InboxOptions::default(), InboxOptions::page_size);
-            View::Inbox(self.client()?.inbox_view(options), InboxValue::default())
-        } else {
-            let thread = line.thread.map(|seq| seq.parse()).transpose()?;
-            let options = thread.into_iter().fold(TimelineOptions::default(), TimelineOptions::thread);
-            let options = line.page_size.into_iter().fold(options, TimelineOptions::page_size);
-            let options = line.limit.into_iter().fold(options, TimelineOptions::limit);
-            View::Timeline(self.client()?.timeline(&line.room, options), TimelineValue::default())
+        let client = self.client()?;
+        let view = match &*line.action {
+            "inbox" => {
+                let options =
+                    line.page_size.into_iter().fold(InboxOptions::default(), InboxOptions::page_size);
+                View::Inbox(client.inbox_view(options), InboxValue::default())
+            }
+            "room" => View::Room(client.room_view(&line.room), RoomValue::default()),
+            "members" => View::Members(
+                client.members_view(&line.room, line.page_size.unwrap_or(100)),
+                MembersValue::default(),
+            ),
+            _ => View::Timeline(
+                client.timeline(&line.room, line.timeline_options()?),
+                TimelineValue::default(),
+            ),
         };
         self.views.insert(line.view, view);
         report(&line.id, Ok(Value::Null));
@@ -204,20 +323,23 @@ impl Driver {
     async fn use_view(&mut self, line: Line) -> Outcome {
         let message = self.messages.get(&line.message).copied().ok_or("unknown message");
         match (&*line.action, self.views.get_mut(&line.view).ok_or("unknown view")?) {
-            ("view_get", View::Inbox(inbox, value)) => {
-                take_if_ready(inbox.next(), value);
-                let InboxValue { status, rooms, unread, mentions, has_more, .. } = value;
-                let rooms: Vec<_> = rooms.iter().map(|room| room_json(room)).collect();
-                let value =
-                    json!({"rooms": rooms, "unread": unread, "mentions": mentions, "has_more": has_more});
-                report(&line.id, Ok(with_status(value, status)));
+            ("view_get", view) => {
+                report(&line.id, Ok(view.latest()));
+                if let View::Timeline(_, value) = view {
+                    self.messages.extend(value.messages.iter().map(|it| (it.id.to_string(), it.id)));
+                }
             }
-            ("view_get", View::Timeline(timeline, value)) => {
-                take_if_ready(timeline.next(), value);
-                let TimelineValue { status, messages, has_older, has_newer, .. } = value;
-                let messages: Vec<_> = messages.iter().map(|message| message_json(message)).collect();
-                let value = json!({"messages": messages, "has_older": has_older, "has_newer": has_newer});
-                report(&line.id, Ok(with_status(value, status)));
+            ("view_jump", View::Timeline(timeline, _)) => {
+                drop(timeline.jump_to(line.anchor()?));
+                report(&line.id, Ok(Value::Null));
+            }
+            ("view_background", View::Timeline(timeline, _)) => {
+                timeline.set_background(line.background);
+                report(&line.id, Ok(Value::Null));
+            }
+            ("view_load", View::Members(members, _)) => {
+                members.load_more();
+                report(&line.id, Ok(Value::Null));
             }
             ("view_load", View::Inbox(inbox, _)) => {
                 inbox.load_more();
@@ -235,7 +357,8 @@ impl Driver {
                 report(&line.id, id.map(|id| json!({"message": id.to_string()})));
             }
             ("view_cancel", View::Timeline(timeline, _)) => {
-                report(&line.id, Ok(json!({"cancelled": timeline.cancel(message?)})));
+                let is_cancelled = timeline.cancel(message?);
+                report(&line.id, self.client()?.saved().await.map(|()| json!({"cancelled": is_cancelled})));
             }
             ("view_retry", View::Timeline(timeline, _)) => report_later(line.id, timeline.retry(message?)),
             ("view_read", View::Timeline(timeline, _)) => report_later(line.id, timeline.mark_read()),
@@ -325,29 +448,44 @@ fn with_status(mut value: Value, status: &ViewStatus) -> Value {
 fn message_json(message: &Message) -> Value {
     let Message { id, delivery, seq, author, body, parent, edited, replies, reactions, blocked, .. } =
         message;
-    let (status, error) = match delivery {
-        Delivery::Pending(delay) => ("pending", delay.as_deref()),
-        Delivery::Sent => ("sent", None),
-        Delivery::Failed(failure) => ("failed", failure.server_error()),
-    };
+    let changes: Vec<_> = message.changes.iter().map(change_json).collect();
     let reactions: Vec<_> =
         reactions.iter().map(|it| json!({"emoji": it.emoji, "count": it.count, "own": it.own})).collect();
     let origin = message.origin.as_ref().map(
         |it| json!({"region": it.region, "seq": it.seq, "stamp": it.stamp, "id": Hex(&it.id).to_string()}),
     );
-    json!({
-        "id": id.to_string(), "status": status, "code": error.map(|error| error.code), "seq": seq, "author": author,
-        "body": body, "parent": parent, "edited": edited.is_some(), "erased": body.is_none(), "replies": replies,
-        "reactions": reactions, "blocked": blocked, "origin": origin,
-    })
+    let value = json!({
+        "id": id.to_string(), "seq": seq, "author": author, "body": body, "parent": parent, "edited": edited.is_some(),
+        "erased": body.is_none(), "replies": replies, "reactions": reactions, "blocked": blocked, "origin": origin,
+        "mentioned": message.mentioned, "unread_replies": message.unread_replies, "notice": message.notice,
+        "changes": changes,
+    });
+    with_delivery(value, delivery)
 }
 
-fn room_json(InboxRoom { room, title, last, membership: own, .. }: &InboxRoom) -> Value {
-    json!({
-        "room": room, "title": title, "head": own.head, "role": own.role, "read": own.read, "unread": own.unread,
-        "mentions": own.mentions, "silenced": own.silenced,
-        "last": last.as_ref().map(|last| json!({"seq": last.seq, "body": last.body})),
-    })
+fn change_json(change: &MessageChange) -> Value {
+    let method = match change.action {
+        Action::Edit(_) => "edit",
+        Action::Erase => "erase",
+        _ => "react",
+    };
+    with_delivery(json!({"id": change.ticket.0.to_string(), "method": method}), &change.delivery)
+}
+
+fn with_delivery(mut value: Value, delivery: &Delivery) -> Value {
+    let (status, error) = match delivery {
+        Delivery::Pending(delay) => ("pending", delay.as_deref()),
+        Delivery::Sent => ("sent", None),
+        Delivery::Failed(failure) => ("failed", failure.server_error()),
+    };
+    value["status"] = json!(status);
+    value["code"] = json!(error.map(|error| error.code));
+    value
+}
+
+fn failed_json(FailedWrite { write, room, body, failure, .. }: &FailedWrite) -> Value {
+    let code = failure.server_error().map(|error| error.code);
+    json!({"id": write.ticket.0.to_string(), "room": room, "body": body, "code": code})
 }
 
 fn call(target: &impl Commands, line: Line) {

@@ -11,8 +11,15 @@ use tigerchat_protocol::types::Instant;
 
 use crate::driver::{Driver, TokenSource};
 use crate::edge::{self, Edge};
-use crate::shared::Shared;
-use crate::{Backoff, Cause, Client, Error, Failure, OutboxStore, Result, State, TenantId};
+use crate::ledger::{Ledger, RECENT_VIEWS};
+use crate::shared::{Keeper, Shared};
+use crate::store::Stores;
+use crate::{
+    Backoff, Cause, Client, Error, Failure, FileStore, OutboxStore, QueuedWrite, Result, State, TenantId,
+};
+
+/// Loads a client's [`Ledger`], and leaves only the user's own saved writes.
+type OpenLedger = fn(&mut Builder, &mut Vec<QueuedWrite>) -> Result<Box<dyn Keeper>, Failure>;
 
 /// The options of a [`Client`]. It needs a [token](Builder::token) or a [token source](Builder::token_source).
 #[must_use]
@@ -20,7 +27,9 @@ pub struct Builder {
     edges: Vec<String>,
     config: Config,
     tokens: Option<TokenSource>,
-    store: Option<Box<dyn OutboxStore>>,
+    store: Option<Stores>,
+    open_ledger: Option<OpenLedger>,
+    recent_views: usize,
     authorities: Option<Vec<u8>>,
     backlog: usize,
     connect_timeout: Duration,
@@ -34,7 +43,18 @@ impl Client {
 
     /// Begins a client for any of these edges, such as `wss://chat.example.com`.
     pub fn builder(edges: impl IntoIterator<Item = impl Into<String>>) -> Builder {
-        Builder::new(edges.into_iter().map(Into::into).collect())
+        let mut builder = Builder::new(edges.into_iter().map(Into::into).collect());
+        builder.config.checks_tenant = true;
+        builder.open_ledger = Some(Builder::load_ledger);
+        builder
+    }
+
+    /// For `tigerchat chat`, which prints each failure at once: a client that keeps nothing but its outbox, so that the
+    /// server's binary lacks the code for the rest.
+    #[doc(hidden)]
+    pub fn bare_builder(edges: Vec<String>, outbox: Option<FileStore>) -> Builder {
+        let store = outbox.map(|outbox| Stores { outbox: Box::new(outbox), records: None });
+        Builder { store, ..Builder::new(edges) }
     }
 }
 
@@ -43,10 +63,20 @@ impl Builder {
         let mut config = Config::default();
         (config.edges, config.takes_notices) = (edges.len(), true);
         let connect_timeout = Duration::from_secs(15);
-        Self { edges, config, tokens: None, store: None, authorities: None, backlog: 1024, connect_timeout }
+        Self {
+            edges,
+            config,
+            tokens: None,
+            store: None,
+            open_ledger: None,
+            recent_views: RECENT_VIEWS,
+            authorities: None,
+            backlog: 1024,
+            connect_timeout,
+        }
     }
 
-    /// Uses one token. The client closes if it expires.
+    /// Uses one token. The client closes if it expires before [`Client::set_token`] replaces it.
     pub fn token(self, token: impl Into<String>) -> Self {
         let token = token.into();
         let mut builder = self.token_source(move || ready(Ok::<_, Infallible>(token.clone())));
@@ -82,10 +112,31 @@ impl Builder {
         self
     }
 
-    /// Keeps unresolved writes in a store, such as a [`FileStore`](crate::FileStore), and first sends those that it
-    /// holds. A store belongs to one user. Without one, writes are kept only in memory.
+    /// Keeps unresolved writes, failed writes and recent views in a store, such as a [`FileStore`], and first sends the
+    /// user's writes that it holds. Without one, they are kept only in memory. Also set [`Builder::user`].
     pub fn outbox(mut self, store: impl OutboxStore) -> Self {
-        self.store = Some(Box::new(store));
+        self.store = Some(Stores { records: store.records(), outbox: Box::new(store) });
+        self
+    }
+
+    /// Names the user before the first connection. Only then does the store keep recent views, and show them and the
+    /// failed writes offline. No other user's client sends what is written meanwhile.
+    ///
+    /// A token of another user closes the client.
+    pub fn user(mut self, user: impl Into<String>) -> Self {
+        self.config.user = Some(user.into());
+        self
+    }
+
+    /// Like [`Builder::user`], for the user's tenant.
+    pub fn tenant(mut self, tenant: TenantId) -> Self {
+        self.config.tenant = Some(tenant);
+        self
+    }
+
+    /// The number of recent timelines whose last page is kept, 20 by default. With 0, the inbox is not kept either.
+    pub fn recent_views(mut self, timelines: usize) -> Self {
+        self.recent_views = timelines;
         self
     }
 
@@ -171,15 +222,21 @@ impl Builder {
     ///
     /// # Panics
     /// Outside a tokio runtime.
-    pub fn start(self) -> Result<Client> {
+    pub fn start(mut self) -> Result<Client> {
         let edges = self.edges.iter().map(|edge| Edge::parse(edge)).collect::<Result<Vec<_>>>()?;
         if edges.is_empty() {
             return Err(Error::Address("none was given"));
         }
-        let tokens = self.tokens.ok_or(Failure::Invalid("the client needs a token or a token source"))?;
-        let (tls, mut store) = (edge::tls_config(self.authorities.as_deref())?, self.store);
-        let saved = store.as_mut().map(|store| store.load()).transpose();
-        let saved = saved.map_err(|error| Failure::Store(error.to_string()))?.unwrap_or_default();
+        let tokens =
+            self.tokens.take().ok_or(Failure::Invalid("the client needs a token or a token source"))?;
+        let tls = edge::tls_config(self.authorities.as_deref())?;
+
+        let saved = self.store.as_mut().map(|store| store.outbox.load()).transpose();
+        let mut saved = saved.map_err(|error| Failure::Store(error.to_string()))?.unwrap_or_default();
+        let keeper = self.open_ledger.map(|open| open(&mut self, &mut saved)).transpose()?;
+        let store = self.store;
+        let has_token_source = self.config.has_token_source;
+
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).map_err(Error::Entropy)?;
         #[cfg(feature = "http")]
@@ -189,14 +246,31 @@ impl Builder {
         let shared = Arc::new(Shared::new(
             session,
             saved,
+            keeper,
             self.backlog,
             #[cfg(feature = "http")]
             access,
         ));
         tokio::spawn(
-            Driver { shared: shared.clone(), edges, tls, tokens, store, socket: None, token: None }.run(),
+            Driver {
+                shared: shared.clone(),
+                edges,
+                tls,
+                tokens,
+                has_token_source,
+                store,
+                socket: None,
+                token: None,
+            }
+            .run(),
         );
         Ok(Client::new(shared))
+    }
+
+    fn load_ledger(&mut self, saved: &mut Vec<QueuedWrite>) -> Result<Box<dyn Keeper>, Failure> {
+        let records = self.store.as_mut().and_then(|store| Some(store.records.as_mut()?.load())).transpose();
+        let records = records.map_err(|error| Failure::Store(error.to_string()))?.unwrap_or_default();
+        Ok(Box::new(Ledger::open(&self.config, self.recent_views, saved, &records)?))
     }
 }
 

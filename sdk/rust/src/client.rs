@@ -10,7 +10,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::params::Params;
 use crate::replies::Empty;
-use crate::shared::Shared;
+use crate::shared::{Event, NewToken, Shared};
 use crate::{
     Commands, Connected, Failure, Json, Membership, Pending, QueuedWrite, Receipt, Result, ServerError,
     State, SubscribeOptions, Subscription, Ticket,
@@ -87,11 +87,26 @@ impl Client {
         self.shared().delays.subscribe()
     }
 
-    /// Withdraws the write with this [`Pending::ticket`], unless it may have been committed. Returns whether it did.
-    /// The write fails with [`Failure::Cancelled`] once it has also left the store.
+    /// Withdraws the write with this [`Pending::ticket`], unless it may have been committed, or removes it from
+    /// [`Client::failed`]. Returns whether it did. A pending write fails with [`Failure::Cancelled`] once it has also
+    /// left the store.
     #[must_use]
     pub fn cancel(&self, ticket: Ticket) -> bool {
-        self.shared().update(|inner| inner.session.cancel(ticket))
+        self.shared().update(|inner| inner.session.cancel(ticket) || inner.dismiss(ticket))
+    }
+
+    /// Connects again with this token. Pending writes, subscriptions and views stay, and a token source provides the
+    /// tokens after it. A token of another user or tenant closes the client with [`Failure::UserChanged`].
+    pub fn set_token(&self, token: impl Into<String>) {
+        let token = NewToken(token.into());
+        self.shared().update(|inner| inner.new_token = Some(token));
+    }
+
+    /// Sets whether the application is out of the user's sight. Its timelines then suppress no notifications.
+    pub fn set_background(&self, is_background: bool) {
+        let inner = &mut *self.shared().lock();
+        inner.is_background = is_background;
+        inner.listeners.broadcast(Event::Background(is_background));
     }
 
     /// Takes the writes that an earlier client left in the store, with their outcomes. They are sent in any case.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the outputs of a turn take effect only after its changes to the outbox are stored.
 
-use std::future::pending;
+use std::future::{pending, ready};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,12 @@ use tigerchat_protocol::client::Output;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
+use crate::batch::Batch;
 use crate::edge::Edge;
-use crate::shared::Shared;
+use crate::shared::{Inner, NewToken, Shared, Turn};
 use crate::socket::{Event, FRAMES_MAX, Socket};
-use crate::{Cause, Change, Failure, OutboxStore, State};
+use crate::store::Stores;
+use crate::{Cause, Failure, State};
 
 /// How long the application may take to provide a token before it is asked again.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,7 +32,9 @@ pub(crate) struct Driver {
     pub(crate) edges: Vec<Edge>,
     pub(crate) tls: Arc<ClientConfig>,
     pub(crate) tokens: TokenSource,
-    pub(crate) store: Option<Box<dyn OutboxStore>>,
+    /// Otherwise `tokens` repeats the latest fixed token.
+    pub(crate) has_token_source: bool,
+    pub(crate) store: Option<Stores>,
     pub(crate) socket: Option<Socket>,
     pub(crate) token: Option<JoinHandle<Token>>,
 }
@@ -49,24 +53,14 @@ impl Driver {
         let (shared, mut events) = (self.shared.clone(), Vec::new());
         let mut timer = pin!(sleep(Duration::ZERO));
         loop {
-            let (outputs, notices, deadline) = {
-                let (session, now) = (&mut shared.lock().session, shared.now());
-                for event in events.drain(..) {
-                    match event {
-                        Event::Opened => session.on_open(now),
-                        Event::Frame(text) => {
-                            #[cfg(feature = "http")]
-                            shared.access.on_frame(&text);
-                            session.on_frame(now, text.as_bytes());
-                        }
-                        Event::Closed(cause) => session.on_close(now, cause),
-                    }
-                }
-                session.advance(now);
-                let outputs: Vec<_> = std::iter::from_fn(|| session.poll()).collect();
-                (outputs, session.take_notices(), session.deadline())
+            let Turn { outputs, notices, batch, deadline } = {
+                let inner = &mut *shared.lock();
+                self.pass_inputs(inner, &mut events);
+                inner.check_owner();
+                inner.session.advance(shared.now());
+                inner.end_turn()
             };
-            let stored = self.save(&outputs).await;
+            let stored = self.save(batch).await;
             if stored.is_err()
                 || outputs.iter().any(|output| matches!(output, Output::State(State::Closed(_))))
             {
@@ -97,19 +91,40 @@ impl Driver {
         }
     }
 
-    async fn save(&mut self, outputs: &[Output]) -> Result<(), String> {
-        if self.store.is_none() {
-            return Ok(());
+    fn pass_inputs(&mut self, inner: &mut Inner, events: &mut Vec<Event>) {
+        let session = &mut inner.session;
+        let now = self.shared.now();
+        for event in events.drain(..) {
+            match event {
+                Event::Opened => session.on_open(now),
+                Event::Frame(text) => {
+                    #[cfg(feature = "http")]
+                    self.shared.access.on_frame(&text);
+                    session.on_frame(now, text.as_bytes());
+                }
+                Event::Closed(cause) => session.on_close(now, cause),
+            }
         }
-        let change = |output: &Output| match output {
-            Output::Save(write) => Some(Change::Save(write.clone())),
-            Output::Remove(ticket) => Some(Change::Remove(*ticket)),
-            _ => None,
-        };
-        let changes: Vec<Change> = outputs.iter().filter_map(change).collect();
-        let Some(mut store) = self.store.take_if(|_| !changes.is_empty()) else { return Ok(()) };
-        let applied = spawn_blocking(move || store.apply(&changes).map(|()| store)).await;
-        self.store = Some(applied.map_err(|panic| panic.to_string())?.map_err(|error| error.to_string())?);
+
+        let Some(NewToken(token)) = inner.new_token.take() else { return };
+        self.token.take().iter().for_each(JoinHandle::abort);
+        #[cfg(feature = "http")]
+        self.shared.access.on_token(&token, false);
+        session.set_token(now, token.clone());
+        if !self.has_token_source {
+            self.tokens = Box::new(move || Box::pin(ready(Ok(Some(token.clone())))));
+        }
+    }
+
+    async fn save(&mut self, mut batch: Batch) -> Result<(), String> {
+        let waiters = std::mem::take(&mut batch.waiters);
+        if let Some(mut store) = self.store.take_if(|_| !batch.is_empty()) {
+            let applied = spawn_blocking(move || store.apply(&batch).map(|()| store)).await;
+            self.store =
+                Some(applied.map_err(|panic| panic.to_string())?.map_err(|error| error.to_string())?);
+        }
+
+        waiters.into_iter().for_each(|waiter| _ = waiter.send(()));
         Ok(())
     }
 

@@ -5,6 +5,7 @@
 mod attachments;
 #[cfg(feature = "backend")]
 pub mod backend;
+mod batch;
 mod builder;
 mod changes;
 mod client;
@@ -17,6 +18,7 @@ mod error;
 mod global;
 #[cfg(feature = "http")]
 mod http;
+mod ledger;
 mod params;
 mod pending;
 mod people;
@@ -43,6 +45,7 @@ pub use tigerchat_protocol::errors::ErrorCode;
 pub use tigerchat_protocol::types::TenantId;
 
 pub use crate::attachments::{Attachment, Header, SignedUrl};
+pub use crate::batch::{Change, Record};
 pub use crate::builder::Builder;
 pub use crate::changes::{ChangeItem, ChangePage, Changes, Removal};
 pub use crate::client::Client;
@@ -53,6 +56,7 @@ pub use crate::error::{Error, Result};
 pub use crate::global::{Batch, Imported, Peer};
 #[cfg(feature = "http")]
 pub use crate::http::{Highlight, NewFile, SearchHit, SearchPage, SearchQuery};
+pub use crate::ledger::FailedWrite;
 pub use crate::params::{
     HistoryQuery, InboxQuery, InboxSettings, ListQuery, Mute, ProfileChange, PublishOptions, RoomSettings,
 };
@@ -64,5 +68,5 @@ pub use crate::replies::{
     DeletedRoom, DirectRoom, Identity, Inbox, InboxRoom, Marker, Member, Members, OpenedRoom, Page, Presence,
     Revocation, RoomInfo, RoomKind, Status, Thread,
 };
-pub use crate::store::{Change, FileStore, MemoryStore, OutboxStore};
+pub use crate::store::{FileStore, MemoryStore, OutboxStore, RecordStore};
 pub use crate::subscription::Subscription;

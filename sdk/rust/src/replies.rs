@@ -238,7 +238,7 @@ pub struct Inbox {
 }
 
 /// One of the user's rooms.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct InboxRoom {
     /// The room's name.

@@ -1,6 +1,7 @@
 //! The state that the application's handles share with the driver task.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Waker;
 
@@ -8,8 +9,10 @@ use tigerchat_protocol::client::{Notice, Output, Session};
 use tigerchat_protocol::types::Instant;
 use tokio::sync::{Notify, oneshot, watch};
 
+use crate::batch::Batch;
 #[cfg(feature = "http")]
 use crate::http::Access;
+use crate::ledger::{FailedWrites, Ledger, ViewCopy};
 use crate::{
     Failure, Json, Membership, Pending, QueuedWrite, Receipt, ServerError, State, Ticket, Update, runtime,
 };
@@ -24,13 +27,73 @@ pub(crate) type Blocked = watch::Receiver<Option<Arc<BTreeSet<String>>>>;
 /// this trait, so a program that opens none does not link their code.
 pub(crate) trait Listener: Send + Sync {
     fn on_event(&self, event: Event<'_>);
+
+    /// What the client should keep of the view, if it has changed since the last call.
+    fn take_copy(&self) -> Option<ViewCopy>;
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Listeners(Vec<Weak<dyn Listener>>);
+
+impl Listeners {
+    pub(crate) fn add(&mut self, listener: Weak<dyn Listener>) {
+        self.0.retain(|listener| listener.strong_count() > 0);
+        self.0.push(listener);
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Arc<dyn Listener>> {
+        self.0.iter().filter_map(Weak::upgrade)
+    }
+
+    pub(crate) fn broadcast(&self, event: Event<'_>) {
+        self.iter().for_each(|listener| listener.on_event(event));
+    }
+}
+
+/// The [`Ledger`]. The driver knows it only through this trait, so a program that has none does not link its code.
+pub(crate) trait Keeper: fmt::Debug + Send {
+    fn ledger(&mut self) -> &mut Ledger;
+
+    /// The highest ticket in the store when the client started.
+    fn last_ticket(&self) -> Ticket;
+
+    /// At the first connection, withdraws the saved writes of other users.
+    fn check_owner(&mut self, session: &mut Session);
+
+    /// Takes note of a turn, and completes its batch.
+    fn record(&mut self, turn: &mut Turn, listeners: &Listeners);
+
+    /// Notifies the views and the application if the failed writes have changed.
+    fn announce(&mut self, listeners: &Listeners);
+}
+
+/// What a session has produced since the driver last asked.
+pub(crate) struct Turn {
+    /// It must be durable before the outputs take effect.
+    pub(crate) batch: Batch,
+    pub(crate) outputs: Vec<Output>,
+    pub(crate) notices: Vec<Notice>,
+    pub(crate) deadline: Option<Instant>,
+}
+
+/// The argument of [`Client::set_token`](crate::Client::set_token), on its way to the driver.
+pub(crate) struct NewToken(pub(crate) String);
+
+impl fmt::Debug for NewToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("NewToken")
+    }
 }
 
 /// What views learn from the client.
 #[derive(Clone, Copy)]
 pub(crate) enum Event<'a> {
     Output(&'a Output),
-    Delayed(Ticket, &'a ServerError),
+    Notice(&'a Notice),
+    /// All failed writes of the user. It precedes the outcome of a write that it lists.
+    Failed(&'a FailedWrites),
+    /// Whether the whole client is in the background.
+    Background(bool),
 }
 
 #[derive(Debug)]
@@ -58,7 +121,10 @@ pub(crate) struct Inner {
     pub(crate) calls: BTreeMap<Ticket, Waiters<Json>>,
     pub(crate) feeds: BTreeMap<Ticket, Feed>,
     pub(crate) recovered: Vec<(QueuedWrite, Pending<Receipt>)>,
-    pub(crate) listeners: Vec<Weak<dyn Listener>>,
+    pub(crate) listeners: Listeners,
+    pub(crate) new_token: Option<NewToken>,
+    pub(crate) is_background: bool,
+    keeper: Option<Box<dyn Keeper>>,
     /// Shared by all timelines.
     pub(crate) blocked: Weak<Blocked>,
 }
@@ -83,8 +149,40 @@ impl Feed {
 }
 
 impl Inner {
-    fn broadcast(&mut self, event: Event<'_>) {
-        self.listeners.retain(|listener| listener.upgrade().inspect(|it| it.on_event(event)).is_some());
+    pub(crate) fn ledger(&mut self) -> &mut Ledger {
+        self.keeper.get_or_insert_with(|| Box::<Ledger>::default()).ledger()
+    }
+
+    /// Brings the copies of all views up to date. The task of a view that was just dropped has yet to do so.
+    pub(crate) fn collect_copies(&mut self) {
+        if let Some(keeper) = &mut self.keeper {
+            keeper.ledger().collect_copies(&self.listeners);
+        }
+    }
+
+    pub(crate) fn announce_failed(&mut self) {
+        if let Some(keeper) = &mut self.keeper {
+            keeper.announce(&self.listeners);
+        }
+    }
+
+    /// A driver calls it between the frames and the session's `advance`.
+    pub(crate) fn check_owner(&mut self) {
+        if let Some(keeper) = &mut self.keeper {
+            keeper.check_owner(&mut self.session);
+        }
+    }
+
+    pub(crate) fn end_turn(&mut self) -> Turn {
+        let outputs = Vec::from_iter(std::iter::from_fn(|| self.session.poll()));
+        let notices = self.session.take_notices();
+        let mut turn =
+            Turn { batch: Batch::of(&outputs), outputs, notices, deadline: self.session.deadline() };
+
+        if let Some(keeper) = &mut self.keeper {
+            keeper.record(&mut turn, &self.listeners);
+        }
+        turn
     }
 
     pub(crate) fn track_write(&mut self, ticket: Ticket, is_stored: bool) -> Pending<Receipt> {
@@ -98,13 +196,25 @@ impl Inner {
 
 impl Shared {
     pub(crate) fn new(
-        session: Session,
+        mut session: Session,
         saved: Vec<QueuedWrite>,
+        keeper: Option<Box<dyn Keeper>>,
         backlog_max: usize,
         #[cfg(feature = "http")] access: Access,
     ) -> Self {
-        let (writes, calls, feeds, recovered, listeners, blocked) = Default::default();
-        let mut inner = Inner { session, writes, calls, feeds, recovered, listeners, blocked };
+        keeper.iter().for_each(|keeper| session.skip_tickets(keeper.last_ticket()));
+        let mut inner = Inner {
+            session,
+            writes: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            feeds: BTreeMap::new(),
+            recovered: Vec::new(),
+            listeners: Listeners::default(),
+            new_token: None,
+            is_background: false,
+            keeper,
+            blocked: Weak::new(),
+        };
         for write in saved.into_iter().filter(|write| write.method != "read") {
             let pending = inner.track_write(write.ticket, true);
             inner.recovered.push((write, pending));
@@ -144,14 +254,12 @@ impl Shared {
     }
 
     pub(crate) fn notify(&self, notice: Notice) {
-        match notice {
-            Notice::Delayed(ticket, error) => {
-                self.set_delay(ticket, Some(error.clone()));
-                self.lock().broadcast(Event::Delayed(ticket, &error));
-            }
+        match &notice {
+            Notice::Delayed(ticket, error) => self.set_delay(*ticket, Some(error.clone())),
             Notice::BlocksChanged => self.blocks_changed.send_replace(()),
             _ => {}
         }
+        self.lock().listeners.broadcast(Event::Notice(&notice));
     }
 
     fn set_delay(&self, ticket: Ticket, error: Option<ServerError>) {
@@ -168,7 +276,9 @@ impl Shared {
     /// An application may call the client while it borrows a watched value, so those change without the lock.
     pub(crate) fn report(&self, output: Output) {
         if matches!(output, Output::Save(_) | Output::Written(..) | Output::Inbox(..) | Output::State(_)) {
-            self.lock().broadcast(Event::Output(&output));
+            let inner = &mut *self.lock();
+            inner.announce_failed();
+            inner.listeners.broadcast(Event::Output(&output));
         }
         if let Output::Written(ticket, _) = output {
             self.set_delay(ticket, None);

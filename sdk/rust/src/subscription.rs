@@ -22,13 +22,8 @@ pub struct Subscription {
 
 impl Subscription {
     pub(crate) fn open(client: &Client, room: &str, options: SubscribeOptions) -> Pending<Self> {
-        let ticket = client.shared().update(|inner| {
-            let ticket = inner.session.subscribe(room, options)?;
-            inner.feeds.insert(ticket, Feed::default());
-            Ok::<_, Failure>(ticket)
-        });
-        let subscription = match ticket {
-            Ok(ticket) => Self { client: client.clone(), ticket },
+        let subscription = match Self::start(client, room, options) {
+            Ok(subscription) => subscription,
             Err(failure) => return Pending::failed(failure),
         };
         let opened = async move {
@@ -36,6 +31,25 @@ impl Subscription {
             Ok(subscription)
         };
         Pending::new(opened).unstored()
+    }
+
+    /// Subscribes without waiting for the edge's answer.
+    pub(crate) fn start(client: &Client, room: &str, options: SubscribeOptions) -> Result<Self, Failure> {
+        client.shared().update(|inner| {
+            let ticket = inner.session.subscribe(room, options)?;
+            inner.feeds.insert(ticket, Feed::default());
+            Ok(Self { client: client.clone(), ticket })
+        })
+    }
+
+    /// After the next lost connection, it waits for another call.
+    pub(crate) fn run_until_disconnect(&self) {
+        self.client.shared().update(|inner| inner.session.run_until_disconnect(self.ticket));
+    }
+
+    /// Changes [`SubscribeOptions::background`].
+    pub fn set_background(&self, is_background: bool) {
+        self.client.shared().update(|inner| inner.session.set_background(self.ticket, is_background));
     }
 
     fn with_feed<T>(&self, read: impl FnOnce(&mut Feed) -> T) -> T {

@@ -8,6 +8,9 @@
 
 #[path = "sdk/attachments.rs"]
 mod attachments;
+#[expect(dead_code, reason = "only the SDK's own driver skips empty batches")]
+#[path = "sdk/batch.rs"]
+mod batch;
 #[path = "sdk/changes.rs"]
 mod changes;
 #[path = "sdk/client.rs"]
@@ -22,6 +25,8 @@ mod devices;
 mod error;
 #[path = "sdk/global.rs"]
 mod global;
+#[path = "sdk/ledger/mod.rs"]
+mod ledger;
 #[path = "sdk/params.rs"]
 mod params;
 #[path = "sdk/pending.rs"]
@@ -45,6 +50,7 @@ pub use tigerchat_protocol::client::*;
 pub use tigerchat_protocol::errors::ErrorCode;
 
 pub use crate::attachments::*;
+pub use crate::batch::*;
 pub use crate::changes::*;
 pub use crate::client::*;
 pub use crate::commands::*;
@@ -52,10 +58,11 @@ pub use crate::conditions::*;
 pub use crate::devices::*;
 pub use crate::error::*;
 pub use crate::global::*;
+pub use crate::ledger::*;
 pub use crate::params::*;
 pub use crate::pending::*;
 pub use crate::people::*;
-pub use crate::process::Process;
+pub use crate::process::{Process, Records};
 pub use crate::replies::*;
 pub use crate::runtime::Entered;
 pub use crate::subscription::*;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use serde_json::json;
-use tigerchat_client_sim::{Backoff, Cause, Config, Output, Process, Session};
+use tigerchat_client_sim::{Backoff, Cause, Config, Output, Process, Records, Session};
 use tigerchat_core::types::Instant;
 
 use super::wan::PipeId;
@@ -33,7 +33,8 @@ impl SdkClient {
         config.has_token_source = true;
         config.takes_notices = true;
 
-        let process = Process::start(config, random.bytes(), Instant(0), Vec::new(), BACKLOG);
+        let process =
+            Process::start(config, random.bytes(), Instant(0), Vec::new(), Records::default(), BACKLOG);
         Self {
             region: random.index(REGIONS.len()),
             process: process.expect("the store is empty"),

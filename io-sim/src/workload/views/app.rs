@@ -124,7 +124,6 @@ impl App {
         self.calls.collect(turn, &mut self.device);
         self.timelines.iter_mut().for_each(|it| it.render(turn, &self.device));
         self.inboxes.iter_mut().for_each(|it| it.render(turn, &self.device.inbox_news));
-        self.device.store.refused.clear();
         self.device.store.outcomes.clear();
         self.device.inbox_news = InboxNews::default();
 
@@ -155,7 +154,7 @@ impl App {
 
         self.act(turn, if self.name == BACKEND { Self::manage } else { Self::use_chat });
         if turn.percent(20) {
-            self.device.store.back_up();
+            self.device.store.back_up(self.device.process.records());
         }
         if self
             .timelines
@@ -166,7 +165,7 @@ impl App {
         }
     }
 
-    /// Starts a new process, which has only the outbox's store, the cluster id and the subscriptions' copies.
+    /// Starts a new process, which has only the client's store, the cluster id and the subscriptions' copies.
     fn restart(&mut self, turn: &mut Turn<'_, '_>) {
         turn.note("restarts");
         let mut followers = std::mem::take(&mut self.followers);
@@ -176,13 +175,12 @@ impl App {
             let _entered = self.device.process.enter(turn.now());
             self.device.close(turn);
         }
-        if turn.percent(40) {
-            self.device.store.go_back(turn);
-        }
+        let backup = turn.percent(40).then(|| self.device.store.go_back(turn)).flatten();
+        let records = backup.unwrap_or_else(|| self.device.process.records());
 
         self.timelines.clear();
         self.inboxes.clear();
-        self.device.restart(turn);
+        self.device.restart(turn, records);
         self.followers = followers;
         self.has_started = false;
         self.run(turn);

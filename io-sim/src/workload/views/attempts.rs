@@ -106,7 +106,8 @@ impl Call {
                 method == "signal" || (is_unrepeatable && self.doubt > Doubt::None)
             }
             Some(Failure::Refused(error)) if error.kind() == Some(ErrorCode::Unsupported) => {
-                method == "handshake" || has_answer(error.code)
+                // The next edge may lack the feature.
+                method == "handshake" || self.params["notify"].is_string() || has_answer(error.code)
             }
             Some(Failure::Refused(error)) => {
                 has_answer(error.code) && (self.key.is_none() || self.doubt < Doubt::Required)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tigerchat_client_sim::{Backoff, Cause, Config, ErrorCode, Output, Process, Session, State};
+use tigerchat_client_sim::{Backoff, Cause, Config, ErrorCode, Output, Process, Records, Session, State};
 use tigerchat_core::types::Instant;
 
 use super::attempts::Attempts;
@@ -13,7 +13,7 @@ use super::pacing::Pacing;
 use super::proxy::{Command, Input, Proxy, code_of, error};
 use super::store::Store;
 use super::tokens::Tokens;
-use super::turn::{CONDUCT, OUTBOX, RESUME, Turn, items, text};
+use super::turn::{CONDUCT, OUTBOX, RESUME, Turn, VIEWS, items, text};
 use super::{BACKEND, TENANT};
 use crate::world::clock::wall;
 use crate::world::random::Random;
@@ -70,9 +70,12 @@ impl Device {
         config.acting_as = (is_user && random.below(10) == 0).then(|| name.into());
         config.has_token_source = true;
         config.takes_notices = true;
+        config.user = Some(name.into());
 
         let backlog = *random.pick(&[4, 8, 1024]);
-        let process = Process::start(config.clone(), random.bytes(), Instant(0), Vec::new(), backlog);
+        let records = Records::new(*random.pick(&[0, 1, 20, 20]));
+        let process =
+            Process::start(config.clone(), random.bytes(), Instant(0), Vec::new(), records, backlog);
         Self {
             user,
             process: process.expect("the store is empty"),
@@ -94,10 +97,11 @@ impl Device {
     }
 
     /// Replaces the process with a new one on the same store.
-    pub(super) fn restart(&mut self, turn: &mut Turn<'_, '_>) {
+    pub(super) fn restart(&mut self, turn: &mut Turn<'_, '_>, records: Records) {
         self.proxy.hang_up(turn);
         let seed = turn.scene.random.bytes();
-        let process = Process::start(self.config.clone(), seed, turn.now(), self.store.load(), self.backlog);
+        let process =
+            Process::start(self.config.clone(), seed, turn.now(), self.store.load(), records, self.backlog);
 
         self.process = process.expect("the store is valid");
         self.conduct = Conduct::new(self.config.edges, self.config.cluster.clone());
@@ -214,6 +218,7 @@ impl Device {
             judge(turn, CONDUCT, self.pacing.on_idle(turn.now()));
             judge(turn, CONDUCT, self.tokens.on_idle(turn.now()));
             judge(turn, OUTBOX, self.store.check_delays(&self.process.client().delays().borrow()));
+            judge(turn, VIEWS, self.store.refusals.check_client(self.process.client()));
             if self.pacing.has_capacity() {
                 judge(turn, OUTBOX, self.store.check_progress());
             }

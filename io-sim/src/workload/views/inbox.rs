@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use tigerchat_client_sim::views::{InboxOptions, InboxValue, InboxView, ViewStatus};
-use tigerchat_client_sim::{Client, InboxRoom, Membership};
+use tigerchat_client_sim::{Client, InboxRoom, Membership, NotifyLevel};
 
 use super::ROOMS;
 use super::rooms::Firsts;
@@ -121,8 +121,8 @@ impl InboxScreen {
         let InboxValue { status, rooms, unread, mentions, has_more, .. } = &self.shown;
         let listing = if self.is_hidden { truth.hidden.as_ref() } else { Some(&truth.inbox) };
         let Some(listing) = listing else { return Ok(()) };
-        if *status != ViewStatus::Ready {
-            return Err(format!("the inbox is {status:?}"));
+        if *status != ViewStatus::Ready || self.shown.cached {
+            return Err(format!("the inbox is {status:?}, or still a copy"));
         }
 
         // Hidden rooms get no pushes, so only their names are current.
@@ -157,7 +157,9 @@ impl InboxScreen {
 /// which is possible when they are from pages of different times.
 fn unlisted_counts(inbox: &InboxValue) -> Option<[u64; 2]> {
     let counted = || inbox.rooms.iter().map(|it| it.membership).filter(|it| !it.silenced);
-    let unread = inbox.unread.checked_sub(counted().map(|it| it.unread).sum())?;
+    let unread = inbox
+        .unread
+        .checked_sub(counted().filter(|it| it.notify == NotifyLevel::All).map(|it| it.unread).sum())?;
     let mentions = inbox.mentions.checked_sub(counted().map(|it| it.mentions).sum())?;
     Some([unread, mentions])
 }
@@ -205,6 +207,7 @@ fn shown_state(state: &Membership) -> Value {
         "read": state.read,
         "unread": state.unread,
         "mentions": state.mentions,
+        "only_mentions": state.notify == NotifyLevel::Mentions,
         "silenced": state.silenced,
     })
 }
@@ -217,6 +220,7 @@ fn listed_state(room: &Value) -> Value {
         "read": number(&room["read"]),
         "unread": number(&room["unread"]),
         "mentions": number(&room["mentions"]),
+        "only_mentions": room["notify"] == "mentions",
         "silenced": room["silenced"] == true,
     })
 }

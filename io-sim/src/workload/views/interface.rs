@@ -1,9 +1,10 @@
 //! The SDK's typed calls, each with the command that the manual gives for it.
 
 use serde_json::{Value, json};
-use tigerchat_client_sim::{Client, Commands, InboxSettings, ListQuery, ProfileChange, Result};
+use tigerchat_client_sim::{Client, Commands, InboxSettings, ListQuery, NotifyLevel, ProfileChange, Result};
 
 use super::app::App;
+use super::timeline::UNREAD_READER;
 use super::turn::Turn;
 use super::{BACKEND, POPUP, USERS};
 
@@ -84,6 +85,9 @@ impl App {
         let is_on = turn.percent(50);
         let empty = InboxSettings::default();
         let (settings, params) = match turn.scene.random.below(100) {
+            0..15 if self.device.conduct.has_feature("attention") => {
+                (empty.notify(NotifyLevel::Mentions), json!({"room": room, "notify": "mentions"}))
+            }
             0..45 => (empty.silenced(is_on), json!({"room": room, "silenced": is_on})),
             45..83 => (empty.hidden(is_on), json!({"room": room, "hidden": is_on})),
             _ => (empty.hidden_until_message(), json!({"room": room, "hidden": true, "until_message": true})),
@@ -95,7 +99,9 @@ impl App {
     pub(super) fn look_up(&mut self, turn: &mut Turn<'_, '_>, room: &str) {
         let user = turn.pick(&USERS);
         match turn.scene.random.below(4) {
-            0 => self.call(turn, "room_info", json!({"room": room}), |it| it.room_info(room)),
+            0 if self.name != UNREAD_READER => {
+                self.call(turn, "room_info", json!({"room": room}), |it| it.room_info(room))
+            }
             1 => self.call(turn, "whoami", json!({}), |it| it.whoami()),
             2 => self.call(turn, "status", json!({}), |it| it.status()),
             _ => {

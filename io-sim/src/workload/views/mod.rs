@@ -8,6 +8,7 @@ mod attempts;
 mod calls;
 mod conduct;
 mod device;
+mod failed;
 mod feed;
 mod focus;
 mod forks;

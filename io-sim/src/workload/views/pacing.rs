@@ -17,7 +17,7 @@ const SHORT_WAITS_MAX: u32 = 12;
 /// The methods that no shard answers.
 const OF_CONNECTION: [&str; 3] = ["connect", "refresh", "ping"];
 /// Further methods that need not wait for the edge's limit of commands in flight.
-const OF_SUBSCRIPTION: [&str; 4] = ["subscribe", "unsubscribe", "presence", "signal"];
+const OF_SUBSCRIPTION: [&str; 5] = ["subscribe", "unsubscribe", "attention", "presence", "signal"];
 
 pub(super) struct Pacing {
     backoff: Backoff,

@@ -214,11 +214,9 @@ impl App {
             (52..70, Some(failed)) if turn.scene.retried.insert(body_of(failed).unwrap_or_default()) => {
                 screen.retry(turn, &mut self.device, failed);
             }
-            (70..78, Some(failed)) => {
-                if !screen.view.cancel(failed.id) || screen.view.current().messages.contains(failed) {
-                    turn.violate(VIEWS, format_args!("cannot cancel the failed message {}", failed.id));
-                }
-            }
+            (70..78, Some(failed)) => screen.cancel(turn, &mut self.device.store, failed),
+            (78..86, _) => screen.jump(turn),
+            (86..90, _) => screen.view.set_background(turn.percent(70)),
             _ => screen.send(turn, &mut self.device),
         }
     }

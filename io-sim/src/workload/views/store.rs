@@ -4,13 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use tigerchat_client_sim::json::Hex;
-use tigerchat_client_sim::{ErrorCode, Failure, QueuedWrite, Receipt, ServerError, Ticket, is_keyed};
+use tigerchat_client_sim::{
+    ErrorCode, Failure, QueuedWrite, Receipt, Records, ServerError, Ticket, is_keyed,
+};
 
 use super::ROOMS;
+use super::failed::Refusals;
 use super::markers::{ExpectedMarker, Heads};
 use super::proxy::{Command, code_of};
 use super::steps::HUGE_BODY;
-use super::turn::{Turn, number, text};
+use super::turn::{Turn, items, number, text};
 use crate::observe::history::UserId;
 use crate::observe::history::sessions::{Outcome, SessionEvent};
 
@@ -70,12 +73,17 @@ impl Item {
             && self.params["expect_seq"].is_null()
     }
 
-    fn epoch(&self) -> u64 {
+    pub(super) fn epoch(&self) -> u64 {
         number(&self.params["epoch"]).max(number(&self.params["known_epoch"]))
     }
 
     fn is_marker(&self) -> bool {
         self.write.method == "read"
+    }
+
+    /// The thread of a marker, or zero.
+    fn thread(&self) -> u64 {
+        number(&self.params["thread"])
     }
 
     fn is_sent_as(&self, command: &Command) -> bool {
@@ -86,12 +94,17 @@ impl Item {
     /// After a lost connection, a `read` without a position would mark what the user has not seen.
     fn is_marked_by(&self, command: &Command) -> bool {
         let seq = number(&command.params["seq"]);
-        command.method == "read" && (seq == number(&self.params["seq"]) || (seq == 0 && !self.is_in_doubt))
+        command.method == "read"
+            && number(&command.params["thread"]) == self.thread()
+            && (seq == number(&self.params["seq"]) || (seq == 0 && !self.is_in_doubt))
     }
 
     fn includes_marker(&self, other: &Self) -> bool {
         let is_same_room = self.room() == other.room() && self.epoch() == other.epoch();
-        self.is_marker() && is_same_room && number(&self.params["seq"]) >= number(&other.params["seq"])
+        self.is_marker()
+            && is_same_room
+            && self.thread() == other.thread()
+            && number(&self.params["seq"]) >= number(&other.params["seq"])
     }
 }
 
@@ -102,11 +115,16 @@ enum Epoch {
     Gone(u64),
 }
 
+struct Backup {
+    items: BTreeMap<Ticket, Item>,
+    refusals: Refusals,
+    records: Records,
+}
+
 #[derive(Default)]
 pub(super) struct Store {
     pub(super) items: BTreeMap<Ticket, Item>,
-    /// The bodies of the messages that were refused since the application last looked.
-    pub(super) refused: Vec<String>,
+    pub(super) refusals: Refusals,
     /// The outcomes of writes since the application last looked.
     pub(super) outcomes: BTreeMap<Ticket, Result<Receipt, Failure>>,
     /// The mentions of each body that has any.
@@ -121,7 +139,7 @@ pub(super) struct Store {
     pipeline: usize,
     /// The writes that have left the store, and whose outcome comes next.
     removed: BTreeMap<Ticket, Item>,
-    backup: Option<BTreeMap<Ticket, Item>>,
+    backup: Option<Backup>,
     /// The last key of each body.
     keys: BTreeMap<String, [u8; 16]>,
     /// The keys that were refused as too old.
@@ -193,9 +211,10 @@ impl Store {
         Err(format!("lists the delays {delays:?}, which are not those of its writes"))
     }
 
-    pub(super) fn back_up(&mut self) {
+    pub(super) fn back_up(&mut self, records: Records) {
         if !self.items.is_empty() {
-            self.backup = Some(self.items.clone());
+            self.backup =
+                Some(Backup { items: self.items.clone(), refusals: self.refusals.clone(), records });
         }
     }
 
@@ -205,18 +224,20 @@ impl Store {
         }
     }
 
-    /// Replaces the store with its backup, as when a device is restored.
-    pub(super) fn go_back(&mut self, turn: &mut Turn<'_, '_>) {
-        let Some(backup) = self.backup.take() else { return };
+    /// Replaces the store with its backup, as when a device is restored. Returns the backup's records.
+    pub(super) fn go_back(&mut self, turn: &mut Turn<'_, '_>) -> Option<Records> {
+        let backup = self.backup.take()?;
         self.abandon(turn);
 
-        self.items = backup;
+        self.items = backup.items;
+        self.refusals = backup.refusals;
         for item in self.items.values() {
             let Some(body) = item.body() else { continue };
             let lacks_key = self.keys.get(&body).copied() != item.write.key;
             self.requeued.insert(body.clone());
             turn.report(SessionEvent::Requeued { body, lacks_key });
         }
+        Some(backup.records)
     }
 
     pub(super) fn save(&mut self, turn: &mut Turn<'_, '_>, write: QueuedWrite) -> Result<(), String> {
@@ -248,7 +269,10 @@ impl Store {
         }
 
         let known = self.epochs.get(item.room());
+        let is_retried = item.body().is_some_and(|body| turn.scene.retried.contains(&body));
         let is_right = match known {
+            // Its parent is a position of the first attempt's epoch.
+            _ if is_retried && number(&item.params["parent"]) > 0 && item.epoch() > 0 => true,
             _ if item.is_marker() => number(&item.params["seq"]) > 0,
             _ if !item.params["epoch"].is_null() => true,
             Some(Epoch::AtLeast(epoch)) => item.epoch() >= *epoch,
@@ -324,6 +348,14 @@ impl Store {
         self.follow_epochs(frame, command);
         self.heads.on_frame(frame, command);
         let Some(command) = command else { return };
+
+        // The client itself refuses a thread's marker, because this server would mark the whole room.
+        if frame
+            .get("connect")
+            .is_some_and(|it| items(&it["features"]).iter().all(|name| name != "attention"))
+        {
+            self.items.values_mut().for_each(|item| item.is_answered |= item.thread() > 0);
+        }
 
         for item in self.items.values_mut().filter(|item| item.room() == text(&command.params["room"])) {
             item.is_answered |= item.is_marked_by(command) && error["temporary"] != true;
@@ -402,10 +434,7 @@ impl Store {
         let outcome = match result {
             Ok(receipt) => Outcome::Stored { epoch: receipt.epoch, seq: receipt.seq },
             Err(Failure::Cancelled) if may_be_absent => Outcome::Refused,
-            Err(Failure::Refused(error)) if may_be_absent && is_final(error) => {
-                self.refused.extend(item.body());
-                Outcome::Refused
-            }
+            Err(Failure::Refused(error)) if may_be_absent && is_final(error) => Outcome::Refused,
             Err(Failure::Uncertain(error)) if may_be_stored && is_final(error) => {
                 Outcome::Uncertain { code: error.code }
             }
@@ -414,6 +443,9 @@ impl Store {
             }
         };
 
+        if let Err(failure) = result {
+            self.refusals.on_failure(&item, failure);
+        }
         if let Some(body) = item.body() {
             if self.forgotten_unbound.contains(&body) {
                 turn.report(SessionEvent::ForgottenWithoutEpoch { body: body.clone() });

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use tigerchat_client_sim::views::{TimelineOptions, ViewStatus};
-use tigerchat_client_sim::{Config, ErrorCode, Output, Process};
+use tigerchat_client_sim::{Config, ErrorCode, Output, Process, Records};
 use tigerchat_core::types::Instant;
 
 use super::proxy::Command;
@@ -37,7 +37,7 @@ fn reply(frame: &str, code: ErrorCode) -> Value {
 
 #[test]
 fn the_timeline_of_an_expired_thread_fails() {
-    let process = Process::start(Config::default(), [1; 32], NOW, Vec::new(), 8).unwrap();
+    let process = Process::start(Config::default(), [1; 32], NOW, Vec::new(), Records::default(), 8).unwrap();
     let _entered = process.enter(NOW);
     let timeline = process.client().timeline("a", TimelineOptions::default().thread(3));
 

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use tigerchat_client_sim::views::{
-    Delivery, Message, MessageId, Timeline, TimelineOptions, TimelineValue, ViewStatus,
+    Action, Anchor, Delivery, Message, MessageId, Timeline, TimelineOptions, TimelineValue, ViewStatus,
 };
 use tigerchat_client_sim::{Client, Failure, Pending, PublishOptions, Ticket};
 
 use super::device::Device;
 use super::inbox::same;
 use super::proxy::ALTERED;
+use super::steps::{is_message, recent};
 use super::store::{Item, Store};
 use super::truth::{Room, Truth};
 use super::turn::{Turn, VIEWS, items, number, ready, text};
@@ -25,6 +26,10 @@ pub(super) enum Side {
 /// The pages that an audit loads, the last first. It compares the timeline after each.
 const TOUR: [Side; 6] = [Side::Newer, Side::Newer, Side::Newer, Side::Older, Side::Older, Side::Older];
 
+/// The user whose timelines open at the first unread message. With an earlier server the SDK then calls `room_info`, so
+/// the application makes no such call of its own.
+pub(super) const UNREAD_READER: &str = USERS[0];
+
 pub(super) struct TimelineScreen {
     pub(super) room: &'static str,
     pub(super) view: Timeline,
@@ -33,6 +38,9 @@ pub(super) struct TimelineScreen {
     pub(super) has_ended: bool,
     thread: Option<u64>,
     limit: usize,
+    omits_replies: bool,
+    /// The connection has the feature `attention`.
+    has_attention: bool,
     loads: Vec<Load>,
     has_scrolled: bool,
     /// The highest position that was listed at any `mark_read`.
@@ -58,10 +66,14 @@ impl TimelineScreen {
         thread: Option<u64>,
     ) -> Self {
         let limit = turn.pick(&[2, 5, 12, 1000]);
+        let anchor = if turn.percent(25) { some_anchor(turn, room) } else { Anchor::End };
+        let omits_replies = turn.percent(20);
         let options = TimelineOptions::default()
+            .at(anchor)
             .thread(thread.unwrap_or(0))
             .limit(limit)
             .page_size(turn.pick(&[1, 3, 10]));
+        let options = if omits_replies { options.without_replies() } else { options };
         turn.note(format_args!("opens a timeline of {room} with {options:?}"));
         Self {
             room,
@@ -71,7 +83,9 @@ impl TimelineScreen {
             thread,
             limit: limit as usize,
             loads: Vec::new(),
-            has_scrolled: false,
+            has_scrolled: anchor != Anchor::End,
+            omits_replies,
+            has_attention: false,
             marked: None,
             tour: Vec::new(),
             own_keys: BTreeSet::new(),
@@ -86,12 +100,24 @@ impl TimelineScreen {
         self.has_scrolled = true;
     }
 
+    pub(super) fn jump(&mut self, turn: &mut Turn<'_, '_>) {
+        let anchor = some_anchor(turn, self.room);
+        turn.note(format_args!("jumps to {anchor:?} in {}", self.describe()));
+        self.loads.push(Load { outcome: self.view.jump_to(anchor), before: None });
+        self.has_scrolled = true;
+    }
+
     pub(super) fn send(&self, turn: &mut Turn<'_, '_>, device: &mut Device) {
         let body = turn.unique_text();
         let mentions = turn.percent(25).then(|| [turn.pick(&USERS)]);
-        device.expect_write(
-            json!({"room": self.room, "body": body, "parent": self.thread, "mentions": mentions}),
-        );
+
+        // Failed messages count towards the limit of a timeline's outbox.
+        let client = device.process.client();
+        if client.failed().len() + client.pending_writes() < device.config.outbox_max {
+            device.expect_write(
+                json!({"room": self.room, "body": body, "parent": self.thread, "mentions": mentions}),
+            );
+        }
         drop(match mentions {
             Some(users) => self.view.send_with(&body, PublishOptions::default().mentions(&users)),
             None => self.view.send(&body),
@@ -108,6 +134,16 @@ impl TimelineScreen {
         if self.view.current().messages.iter().any(|it| it.id == failed.id) != is_refused {
             turn.violate(VIEWS, format_args!("a retry loses or doubles the failed message {}", failed.id));
         }
+        if !is_refused {
+            device.store.refusals.dismiss(ticket_of(failed.id).expect("it has failed"));
+        }
+    }
+
+    pub(super) fn cancel(&self, turn: &mut Turn<'_, '_>, store: &mut Store, failed: &Message) {
+        if !self.view.cancel(failed.id) || self.view.current().messages.iter().any(|it| it.id == failed.id) {
+            turn.violate(VIEWS, format_args!("cannot cancel the failed message {}", failed.id));
+        }
+        store.refusals.dismiss(ticket_of(failed.id).expect("it has failed"));
     }
 
     /// The id of the pending message that has this ticket.
@@ -116,13 +152,17 @@ impl TimelineScreen {
     }
 
     pub(super) fn mark_read(&mut self, user: &str, store: &mut Store) {
+        if self.thread.is_some() && !self.has_attention {
+            return;
+        }
+
         let newest = self.shown.messages.iter().max_by_key(|it| it.seq).filter(|it| it.seq > self.marked);
         if let Some(newest) = newest {
             self.marked = newest.seq;
-            // An own message counts only once its entry has arrived.
-            if newest.author != user {
+            // An own message counts only once its entry has arrived. Without replies, the marker may be beyond the list.
+            if newest.author != user && !self.omits_replies {
                 let epoch = epoch_of(newest.id);
-                store.expected.push(json!({"room": self.room, "seq": newest.seq, "known_epoch": epoch}));
+                store.expected.push(json!({"room": self.room, "seq": newest.seq, "known_epoch": epoch, "thread": self.thread}));
             }
         }
         drop(self.view.mark_read());
@@ -153,6 +193,7 @@ impl TimelineScreen {
         }
 
         let store = &device.store;
+        self.has_attention = device.conduct.has_feature("attention");
         self.own_keys.extend(store.writes().filter(|it| it.params["key"].is_string()).filter_map(Item::body));
         let verdict = match &self.shown.status {
             _ if device.is_closed => Ok(()),
@@ -162,14 +203,19 @@ impl TimelineScreen {
             _ if device.has_connected && pending_in(&self.shown).any(|it| it.author != turn.name) => {
                 Err("has a pending message without its author".into())
             }
-            _ => self.check_outbox(store).and(self.check_loads()).and_then(|()| {
-                let Some(before) = before else { return Ok(()) };
-                let is_forked = turn.scene.is_forked || device.proxy.has_forked();
-                if self.room == HALL && !is_forked && !turn.scene.rooms.firsts().contains_key(HALL) {
-                    self.check_continuity(&before, store)?;
-                }
-                self.check_change(&before, store, is_forked)
-            }),
+            _ => self
+                .check_outbox(store)
+                .and(self.check_refused(store))
+                .and(self.check_changes(store))
+                .and(self.check_loads())
+                .and_then(|()| {
+                    let Some(before) = before else { return Ok(()) };
+                    let is_forked = turn.scene.is_forked || device.proxy.has_forked();
+                    if self.room == HALL && !is_forked && !turn.scene.rooms.firsts().contains_key(HALL) {
+                        self.check_continuity(&before, store)?;
+                    }
+                    self.check_change(&before, store, is_forked)
+                }),
         };
         if let Err(what) = verdict {
             turn.violate(VIEWS, format_args!("{} {what}", self.describe()));
@@ -196,9 +242,7 @@ impl TimelineScreen {
 
         let mut pending = BTreeMap::from_iter(pending_in(&self.shown).map(|it| (body_of(it), &it.delivery)));
 
-        let belongs =
-            |it: &&Item| it.write.method == "publish" && it.room() == self.room && self.lists(&it.params);
-        for item in store.writes().filter(belongs) {
+        for item in store.writes().filter(|it| self.is_for(it)) {
             match pending.remove(&item.body()) {
                 None if item.write.key.is_none() => return Err(format!("lacks the unsent {}", item.params)),
                 Some(Delivery::Pending(None)) if item.is_delayed() => {
@@ -211,6 +255,45 @@ impl TimelineScreen {
             .keys()
             .next()
             .map_or(Ok(()), |body| Err(format!("has {body:?} as pending, which is not in the outbox")))
+    }
+
+    fn is_for(&self, item: &Item) -> bool {
+        item.write.method == "publish" && item.room() == self.room && self.lists(&item.params)
+    }
+
+    fn check_refused(&self, store: &Store) -> Result<(), String> {
+        let refused = self
+            .shown
+            .messages
+            .iter()
+            .filter(|it| matches!(it.delivery, Delivery::Failed(Failure::Refused(_))));
+        store.refusals.compare(&refused.filter_map(|it| ticket_of(it.id)).collect(), |it| self.is_for(it))
+    }
+
+    /// A message shows its unsent changes, and no pending change that has left the outbox.
+    fn check_changes(&self, store: &Store) -> Result<(), String> {
+        for message in &self.shown.messages {
+            let pending = || message.changes.iter().filter(|it| matches!(it.delivery, Delivery::Pending(_)));
+            if let Some(change) = pending().find(|it| !store.items.contains_key(&it.ticket)) {
+                return Err(format!("has {change:?}, which is not in the outbox"));
+            }
+            if let Some(Action::Edit(body)) = pending().next_back().map(|it| &it.action)
+                && message.body.as_ref().is_some_and(|shown| shown != body)
+            {
+                return Err(format!("does not show the pending edit {body}"));
+            }
+
+            let is_target = |it: &Item| {
+                it.room() == self.room
+                    && Some(it.epoch()) == epoch_of(message.id)
+                    && Some(number(&it.params["seq"])) == message.seq
+            };
+            let mut unsent = store.writes().filter(|it| it.write.key.is_none() && is_target(it));
+            if let Some(item) = unsent.find(|item| pending().all(|it| it.ticket != item.write.ticket)) {
+                return Err(format!("lacks the unsent change {}", item.params));
+            }
+        }
+        Ok(())
     }
 
     /// In a room that loses nothing, a timeline keeps its value, and an acknowledged message waits for its entry.
@@ -242,12 +325,6 @@ impl TimelineScreen {
 
         for old in pending_in(before) {
             let body = body_of(old).unwrap_or_default();
-            let same_id = messages.iter().find(|it| it.id == old.id);
-            if store.refused.contains(&body)
-                && !same_id.is_some_and(|it| matches!(it.delivery, Delivery::Failed(_)))
-            {
-                return Err(format!("does not show that {body} was refused"));
-            }
 
             // A timeline that starts again gives its messages new ids.
             let is_steady = self.room == HALL && !is_forked && before.status == ViewStatus::Ready;
@@ -262,7 +339,9 @@ impl TimelineScreen {
     }
 
     fn lists(&self, message: &Value) -> bool {
-        self.thread.is_none_or(|thread| number(&message["parent"]) == thread)
+        self.thread
+            .or(self.omits_replies.then_some(0))
+            .is_none_or(|parent| number(&message["parent"]) == parent)
     }
 
     fn committed(&self) -> impl Iterator<Item = &Message> {
@@ -298,6 +377,7 @@ impl TimelineScreen {
             matches!(self.shown.status, ViewStatus::Failed(_)) && self.committed().next().is_none();
         let verdict = match truth.rooms.get(self.room) {
             _ if self.is_loading() => Err("a page does not arrive".into()),
+            _ if self.shown.cached => Err("it still shows a copy".into()),
             None if has_failed => Ok(()),
             None => Err("the user cannot read the room".into()),
             Some(room) if has_failed && self.lacks_thread(room) => Ok(()),
@@ -328,6 +408,12 @@ impl TimelineScreen {
         for (at, message) in shown.iter().enumerate() {
             let answered = all.get(start + at).map(|it| answered_fields(it, truth));
             same("a message", &shown_fields(message), &json!(answered))?;
+            if self.has_attention {
+                let answered = all[start + at];
+                let marks = json!([answered["mentioned"] == true, number(&answered["unread_replies"])]);
+                let name = format!("the mention and the unread replies of {}", message.id);
+                same(&name, &json!([message.mentioned, message.unread_replies]), &marks)?;
+            }
         }
 
         let after = all.len() - start - shown.len();
@@ -335,6 +421,15 @@ impl TimelineScreen {
             return Err(format!("the room has {start} messages before these, and {after} after them"));
         }
         Ok(())
+    }
+}
+
+fn some_anchor(turn: &mut Turn<'_, '_>, room: &str) -> Anchor {
+    match turn.scene.random.below(6) {
+        0..2 if turn.name == UNREAD_READER => Anchor::Unread,
+        0..4 => recent(turn, room, is_message).map_or(Anchor::End, |it| Anchor::Message(it.seq)),
+        4 => Anchor::Message(turn.pick(&[0, 1, 10_000])),
+        _ => Anchor::End,
     }
 }
 

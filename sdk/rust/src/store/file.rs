@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Change, OutboxStore};
+use super::record_files::RecordFiles;
+use super::{Change, OutboxStore, RecordStore};
 use crate::{QueuedWrite, Ticket};
 
 const HEADER: &[u8] = b"tigerchat outbox 1\n";
@@ -25,7 +26,8 @@ enum Record {
     Remove(Ticket),
 }
 
-/// A durable store in one file, which only its owner can read. `PATH.lock` keeps a second client out.
+/// A durable store in files that only their owner can read: the outbox in `PATH`, and failed writes and recent views in
+/// `PATH.record-*`. `PATH.lock` keeps a second client out.
 #[derive(Debug)]
 pub struct FileStore {
     path: PathBuf,
@@ -80,13 +82,23 @@ impl OutboxStore for FileStore {
     fn apply(&mut self, changes: &[Change]) -> io::Result<()> {
         self.append(changes).map_err(|error| named(&self.path, &error))
     }
+
+    fn purge(&mut self) -> io::Result<()> {
+        // Any line then causes a rewrite.
+        self.allowance = 0;
+        self.apply(&[])
+    }
+
+    fn records(&self) -> Option<Box<dyn RecordStore>> {
+        Some(Box::new(RecordFiles::beside(&self.path)))
+    }
 }
 
-fn named(path: &Path, error: &io::Error) -> io::Error {
+pub(super) fn named(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-fn sibling(path: &Path, suffix: &str) -> PathBuf {
+pub(super) fn sibling(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     name.into()
@@ -140,13 +152,21 @@ fn replay(content: &[u8]) -> io::Result<BTreeMap<Ticket, QueuedWrite>> {
 fn rewrite(path: &Path, writes: &BTreeMap<Ticket, QueuedWrite>) -> io::Result<(File, usize)> {
     let saves: Vec<Change> = writes.values().cloned().map(Change::Save).collect();
     // The empty batch keeps damage to the others from being taken for a torn last line.
-    let (content, temporary) = ([HEADER, &encode(&saves)?, &encode(&[])?].concat(), sibling(path, ".new"));
-    let mut file = private().create(true).truncate(true).open(&temporary)?;
-    file.write_all(&content)?;
+    let content = [HEADER, &encode(&saves)?, &encode(&[])?].concat();
+    Ok((replace(path, &sibling(path, ".new"), &content)?, content.len() + SLACK))
+}
+
+/// Gives a file this content, atomically and durably.
+pub(super) fn replace(path: &Path, temporary: &Path, content: &[u8]) -> io::Result<File> {
+    let mut file = private().create(true).truncate(true).open(temporary)?;
+    file.write_all(content)?;
     file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    if let Some(folder) = path.parent().filter(|_| cfg!(unix)) {
-        File::open(folder)?.sync_all()?;
-    }
-    Ok((file, content.len() + SLACK))
+
+    fs::rename(temporary, path)?;
+    sync_folder_of(path)?;
+    Ok(file)
+}
+
+pub(super) fn sync_folder_of(path: &Path) -> io::Result<()> {
+    path.parent().filter(|_| cfg!(unix)).map_or(Ok(()), |folder| File::open(folder)?.sync_all())
 }

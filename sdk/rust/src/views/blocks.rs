@@ -7,9 +7,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::view::{Model, View, backoff};
-use crate::shared::Blocked;
-use crate::{Client, Commands, ListQuery, Result, runtime};
+use crate::ledger::ViewCopy;
+use crate::shared::{Blocked, Inner};
+use crate::{Client, Commands, Json, ListQuery, Result, runtime};
 
+const COPY_NAME: &str = "blocks";
 const PAGE_MAX: u32 = 1000;
 /// A view's first page waits this long for the list, whose shard may be unavailable.
 const WAIT: Duration = Duration::from_secs(2);
@@ -34,6 +36,22 @@ pub(super) fn share(client: &Client) -> Arc<Blocked> {
     blocked
 }
 
+/// The last list that the client knew, for the copy that a view shows at first.
+pub(super) fn kept(inner: &mut Inner) -> Arc<BTreeSet<String>> {
+    Arc::new(
+        inner.ledger().copies.find(COPY_NAME).and_then(|copy| copy.header.parse().ok()).unwrap_or_default(),
+    )
+}
+
+fn keep(client: &Client, users: &BTreeSet<String>) {
+    let header = Json::of(users).expect("names are JSON");
+    let copy = ViewCopy { name: COPY_NAME.into(), room: None, header, parts: Vec::new() };
+    client.shared().update(|inner| {
+        let copies = &mut inner.ledger().copies;
+        if users.is_empty() { copies.forget(COPY_NAME) } else { copies.keep(copy) }
+    });
+}
+
 /// Gives a view the list before its first page, so that no message appears unmarked.
 pub(super) async fn mark_first(view: &View<impl Model>, blocked: &Blocked) {
     let _ = runtime::timeout(WAIT, blocked.clone().wait_for(Option::is_some)).await;
@@ -45,12 +63,13 @@ pub(super) async fn keep_marking(view: &View<impl Model>, blocked: &Blocked) {
     let mut changes = blocked.clone();
     while changes.changed().await.is_ok() {
         mark(view, &changes);
+        view.wake.notify_one();
     }
     std::future::pending::<()>().await;
 }
 
 fn mark(view: &View<impl Model>, blocked: &Blocked) {
-    let users = blocked.borrow().clone().unwrap_or_default();
+    let Some(users) = blocked.borrow().clone() else { return };
     view.change(|state| state.set_blocked(users));
 }
 
@@ -60,6 +79,7 @@ async fn follow(client: &Client, list: &watch::Sender<Option<Arc<BTreeSet<String
         let has_people = connected.features.iter().any(|name| name == "people");
         let users = if has_people { read(client).await } else { Ok(BTreeSet::new()) };
         if let Ok(users) = users {
+            keep(client, &users);
             list.send_replace(Some(Arc::new(users)));
             failures = 0;
             let _ = changes.changed().await;

@@ -50,14 +50,21 @@ pub struct InboxView {
 }
 
 impl Client {
-    /// Starts an inbox. Offline, it waits for a connection.
+    /// Starts an inbox. Until the server answers, it shows the client's recent copy if there is one.
     ///
     /// # Panics
     /// Outside a tokio runtime.
     #[must_use]
     pub fn inbox_view(&self, options: InboxOptions) -> InboxView {
-        let state = InboxState::new(options.page_size as usize, options.is_hidden);
-        let (view, changes) = View::register(&mut self.shared().lock(), state);
+        let mut state = InboxState::new(options.page_size as usize, options.is_hidden);
+        let (view, changes) = {
+            let inner = &mut *self.shared().lock();
+            inner.collect_copies();
+            state.set_blocked(blocks::kept(inner));
+            state.restore(&mut inner.ledger().copies);
+            View::register(inner, state)
+        };
+
         let (client, inbox) = (self.clone(), InboxView { view: view.clone(), changes });
         let query = if options.is_hidden { InboxQuery::default().hidden() } else { InboxQuery::default() };
         let blocked = blocks::share(self);

@@ -4,11 +4,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use tigerchat_protocol::client::Output;
 
 use super::view::{Effect, Model, ViewStatus};
+use crate::ledger::{Copies, Part, ViewCopy};
 use crate::shared::Event;
-use crate::{Inbox, InboxRoom, Membership, State};
+use crate::{Entry, Inbox, InboxRoom, Json, Membership, NotifyLevel, State};
+
+const COPY_NAME: &str = "inbox";
 
 /// A snapshot of an [`InboxView`](super::InboxView).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,12 +22,30 @@ pub struct InboxValue {
     pub status: ViewStatus,
     /// The most recently active first.
     pub rooms: Vec<Arc<InboxRoom>>,
-    /// The unread messages of all rooms that are neither hidden nor silenced, also of those that are not loaded.
+    /// The unread messages of all rooms that notify of every message, also of those that are not loaded.
     pub unread: u64,
-    /// Those of them that mention the user.
+    /// The unread messages that mention the user, in all rooms that are neither hidden nor silenced.
     pub mentions: u64,
     /// More rooms can be loaded.
     pub has_more: bool,
+    /// It is a recent copy, which the server has yet to confirm.
+    pub cached: bool,
+}
+
+/// The header of an inbox's copy.
+#[derive(Serialize, Deserialize)]
+struct KeptTotals {
+    unread: u64,
+    mentions: u64,
+    has_more: bool,
+}
+
+/// A part of an inbox's copy. A last message follows its room, so that an erasure can remove it alone.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum KeptPart {
+    Room(InboxRoom),
+    Last(Entry),
 }
 
 #[derive(Debug, Default)]
@@ -69,6 +91,27 @@ impl Model for InboxState {
         self.blocked = users;
     }
 
+    fn copy(&self) -> Option<ViewCopy> {
+        let InboxValue { ref status, ref rooms, unread, mentions, has_more, cached } = self.value;
+        if *status != ViewStatus::Ready || cached || self.lists_hidden {
+            return None;
+        }
+
+        let mut parts = Vec::new();
+        for item in rooms.iter().take(self.page_size) {
+            let mut row = InboxRoom::clone(item);
+            let last = row.last.take();
+            parts.push(Part::new(&item.room, Vec::new(), &KeptPart::Room(row)));
+            parts.extend(last.map(|last| {
+                let sources = [last.seq].into_iter().chain(last.edited.map(|edit| edit.seq)).collect();
+                Part::new(&item.room, sources, &KeptPart::Last(last))
+            }));
+        }
+
+        let totals = KeptTotals { unread, mentions, has_more: has_more || rooms.len() > self.page_size };
+        Some(ViewCopy { name: COPY_NAME.into(), room: None, header: Json::of(&totals).ok()?, parts })
+    }
+
     fn clear(&mut self, status: ViewStatus) {
         (self.value, self.pushes) = (InboxValue { status, ..InboxValue::default() }, None);
     }
@@ -77,6 +120,27 @@ impl Model for InboxState {
 impl InboxState {
     pub(super) fn new(page_size: usize, lists_hidden: bool) -> Self {
         Self { lists_hidden, page_size, size: page_size, ..Self::default() }
+    }
+
+    /// Shows the client's copy, if it has one that can be read.
+    pub(super) fn restore(&mut self, copies: &mut Copies) -> Option<()> {
+        let copy = copies.find(COPY_NAME).filter(|_| !self.lists_hidden)?;
+        let KeptTotals { unread, mentions, has_more } = copy.header.parse().ok()?;
+
+        let mut rooms = Vec::new();
+        for part in &copy.parts {
+            match part.value.parse().ok()? {
+                KeptPart::Room(room) => rooms.push(room),
+                KeptPart::Last(last) => rooms.last_mut()?.last = Some(last),
+            }
+        }
+
+        let has_more = has_more || rooms.len() > self.size;
+        let rooms = rooms.into_iter().take(self.size).map(Arc::new).collect();
+        self.value =
+            InboxValue { status: ViewStatus::Ready, rooms, unread, mentions, has_more, cached: true };
+        self.set_blocked(self.blocked.clone());
+        Some(())
     }
 
     pub(super) fn grow(&mut self) {
@@ -117,7 +181,8 @@ impl InboxState {
         }
         let has_more = more || rooms.len() > self.size;
         rooms.truncate(self.size);
-        self.value = InboxValue { status: ViewStatus::Ready, rooms, unread, mentions, has_more };
+        let cached = self.value.cached && is_partial;
+        self.value = InboxValue { status: ViewStatus::Ready, rooms, unread, mentions, has_more, cached };
         self.is_stale |= is_partial || !pushes.is_empty();
         pushes.into_iter().for_each(|(room, state)| _ = self.apply(&room, state));
     }
@@ -137,7 +202,8 @@ impl InboxState {
         self.is_stale |= !new.is_some_and(|new| new.head == old.head && new.read > old.read);
         let [before, after] =
             [Some(old), new].map(|state| state.filter(|it| !it.silenced).unwrap_or_default());
-        *unread = (*unread + after.unread).saturating_sub(before.unread);
+        let counted = |it: Membership| if it.notify == NotifyLevel::All { it.unread } else { 0 };
+        *unread = (*unread + counted(after)).saturating_sub(counted(before));
         *mentions = (*mentions + after.mentions).saturating_sub(before.mentions);
         match new {
             Some(new) => Arc::make_mut(&mut rooms[at]).membership = new,

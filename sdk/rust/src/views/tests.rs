@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tigerchat_protocol::client::Output;
+use tigerchat_protocol::client::{Notice, Output};
 
 use super::inbox_state::InboxState;
 use super::timeline_state::{Side, Stale, TimelineState};
 use super::view::Model;
-use super::{Delivery, MessageId};
+use super::{Delivery, MessageId, TimelineOptions};
 use crate::shared::Event;
 use crate::{ErrorCode, Inbox, Json, Page, QueuedWrite, ServerError, Ticket};
 
@@ -40,7 +40,7 @@ fn page(head: u64, seq: u64) -> Page {
 
 /// A timeline of up to two messages that has message 5.
 fn timeline() -> TimelineState {
-    let mut state = TimelineState::new("a", None, 2, "ada");
+    let mut state = TimelineState::new("a", TimelineOptions::default().limit(2), "ada");
     state.reset(page(5, 5));
     state
 }
@@ -110,18 +110,53 @@ fn a_message_that_is_queued_again_replaces_its_lost_entry() {
 fn a_pending_message_shows_why_it_waits() {
     let (mut state, error) = (timeline(), ServerError::from(ErrorCode::SlowMode));
     let ticket = queue(&mut state, 6);
-    assert!(state.on_event(Event::Delayed(ticket, &error)).is_changed);
+    assert!(state.on_event(Event::Notice(&Notice::Delayed(ticket, error.clone()))).is_changed);
     assert_eq!(state.value().messages[1].delivery, Delivery::Pending(Some(error.into())));
 }
 
 #[test]
-fn only_the_last_hundred_failed_messages_are_kept() {
-    let mut state = timeline();
-    for seq in 1..=103 {
-        let ticket = queue(&mut state, seq);
-        state.on_event(Event::Output(&Output::Written(ticket, Err(ErrorCode::Forbidden.into()))));
+fn an_own_reaction_counts_once_from_its_call_whether_its_receipt_or_its_entry_comes_first() {
+    for order in [[true, false], [false, true]] {
+        let mut state = timeline();
+        let params = Json::of(&json!({"room": "a", "seq": 5, "emoji": "+"})).unwrap();
+        state.on_saved(&QueuedWrite {
+            ticket: Ticket(1),
+            method: "react".into(),
+            params,
+            key: Some(6_u128.to_be_bytes()),
+        });
+        let pending = state.value().messages.remove(0);
+        assert_eq!((pending.reactions[0].count, pending.changes.len()), (1, 1));
+        assert!(Arc::ptr_eq(&pending, &state.value().messages[0]));
+
+        for is_receipt in order {
+            if is_receipt {
+                state.on_event(Event::Output(&Output::Written(Ticket(1), Ok(parse(message(6))))));
+            } else {
+                state.apply(parse(reaction(6, "+")));
+            }
+            let shown = state.value().messages.remove(0);
+            assert_eq!((&shown.reactions, shown.changes.len()), (&pending.reactions, 0));
+        }
     }
-    assert!(state.unconfirmed.keys().map(|ticket| ticket.0).eq(4..=103));
+}
+
+#[test]
+fn a_visitor_reads_a_parent_for_one_reply_and_again_on_turning_out_to_be_a_member() {
+    let mut state = TimelineState::new("a", TimelineOptions::default(), "bob");
+    state.set_features(&["attention".into()]);
+    state.begin_load();
+    state.reset(page(5, 5));
+
+    let stale = [6, 7].map(|seq| {
+        let mut reply = message(seq);
+        reply["parent"] = json!(5);
+        state.apply(parse(reply))
+    });
+    assert_eq!(stale, [Some(Stale::Message(5)), None]);
+
+    state.on_event(Event::Output(&Output::Inbox("a".into(), Some(parse(json!({"head": 7}))))));
+    assert_eq!(state.take_outdated(), [5].into());
 }
 
 #[test]

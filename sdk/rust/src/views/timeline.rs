@@ -3,31 +3,56 @@
 use std::sync::Arc;
 
 use serde::Serialize;
+use tigerchat_protocol::client::Notice;
 use tokio::sync::watch;
 
 use super::blocks;
 use super::message::MessageId;
+use super::pages::PAGE_MAX;
 use super::timeline_reader::Reader;
 use super::timeline_state::{Side, TimelineState, TimelineValue};
 use super::view::{Model, View};
 use crate::params::Params;
 use crate::shared::Event;
-use crate::{Client, Commands, Failure, Marker, Pending, PublishOptions, Receipt, runtime};
+use crate::{Client, Commands, ErrorCode, Failure, Json, Marker, Pending, PublishOptions, Receipt, runtime};
 
-const PAGE_MAX: u32 = 200;
+/// Where a timeline opens, or jumps to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Anchor {
+    /// The newest messages.
+    #[default]
+    End,
+    /// Around the user's marker in the room or the thread. It sets [`TimelineValue::first_unread`].
+    Unread,
+    /// Around the message with this `seq`, also in a thread. If it has expired, the oldest messages.
+    Message(u64),
+}
 
 /// The options of [`Client::timeline`].
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct TimelineOptions {
-    thread: Option<u64>,
-    page_size: u32,
-    limit: u32,
+    pub(super) thread: Option<u64>,
+    pub(super) page_size: u32,
+    pub(super) limit: u32,
+    pub(super) anchor: Anchor,
+    pub(super) omits_replies: bool,
+    pub(super) has_notices: bool,
+    pub(super) is_background: bool,
 }
 
 impl Default for TimelineOptions {
     fn default() -> Self {
-        Self { thread: None, page_size: 50, limit: 1000 }
+        Self {
+            thread: None,
+            page_size: 50,
+            limit: 1000,
+            anchor: Anchor::End,
+            omits_replies: false,
+            has_notices: false,
+            is_background: false,
+        }
     }
 }
 
@@ -46,6 +71,39 @@ impl TimelineOptions {
     pub fn limit(self, messages: u32) -> Self {
         Self { limit: messages.max(1), ..self }
     }
+
+    /// Where it opens: by default at the end.
+    pub fn at(self, anchor: Anchor) -> Self {
+        Self { anchor, ..self }
+    }
+
+    /// Lists only the messages without a parent. A thread ignores it.
+    pub fn without_replies(self) -> Self {
+        Self { omits_replies: true, ..self }
+    }
+
+    /// Also lists the changes of members and settings. The client then receives every entry of the room, which is costly
+    /// in a large one. A thread ignores it.
+    pub fn notices(self) -> Self {
+        Self { has_notices: true, ..self }
+    }
+
+    /// Starts as after [`Timeline::set_background`].
+    pub fn background(self) -> Self {
+        Self { is_background: true, ..self }
+    }
+
+    /// Whether it lists a message with this parent.
+    pub(super) fn lists(&self, parent: Option<u64>) -> bool {
+        parent == self.thread || (self.thread.is_none() && !self.omits_replies)
+    }
+
+    fn normalized(mut self) -> Self {
+        self.page_size = self.page_size.min(self.limit);
+        self.omits_replies &= self.thread.is_none();
+        self.has_notices &= self.thread.is_none();
+        self
+    }
 }
 
 /// The current messages of a room or thread, followed by the user's pending and failed ones. Clones share it.
@@ -56,25 +114,31 @@ pub struct Timeline {
 }
 
 impl Client {
-    /// Starts a timeline. Offline, it waits for a connection.
+    /// Starts a timeline. Until the server answers, it shows the client's recent copy if there is one.
     ///
     /// # Panics
     /// Outside a tokio runtime, as do its methods that load pages or mark it as read.
     #[must_use]
     pub fn timeline(&self, room: &str, options: TimelineOptions) -> Timeline {
-        let TimelineOptions { thread, page_size, limit } = options;
+        let options = options.normalized();
         let delays = self.delays().borrow().clone();
         let (view, changes) = {
             let inner = &mut *self.shared().lock();
-            let mut state =
-                TimelineState::new(room, thread, limit as usize, inner.session.user().unwrap_or_default());
+            let mut state = TimelineState::new(room, options, inner.ledger().user());
+            state.on_event(Event::Background(inner.is_background));
+            state.on_event(Event::Failed(&inner.ledger().failed));
             inner.session.writes(room).for_each(|write| _ = state.on_saved(write));
-            delays.iter().for_each(|(ticket, error)| _ = state.on_event(Event::Delayed(*ticket, error)));
+            for (ticket, error) in delays {
+                state.on_event(Event::Notice(&Notice::Delayed(ticket, error)));
+            }
+
+            inner.collect_copies();
+            state.set_blocked(blocks::kept(inner));
+            state.restore(&mut inner.ledger().copies);
             View::register(inner, state)
         };
-        let (client, room, page_size) = (self.clone(), room.into(), page_size.min(limit));
-        let (turn, loads) = Default::default();
-        let reader = Arc::new(Reader { client, view, room, thread, page_size, turn, loads });
+
+        let reader = Arc::new(Reader::new(self.clone(), view, room, options));
         runtime::spawn(reader.clone().run(blocks::share(self)));
         Timeline { reader, changes }
     }
@@ -94,40 +158,61 @@ impl Timeline {
     }
 
     /// Publishes any JSON. It completes when the message is in the outbox's store; the outcome shows in the list.
+    /// A timeline that has newer messages jumps to the end.
     pub fn send(&self, body: &(impl Serialize + ?Sized)) -> Pending<MessageId> {
         self.send_with(body, PublishOptions::default())
     }
 
     /// Like [`Timeline::send`], with options such as mentions.
     pub fn send_with(&self, body: &(impl Serialize + ?Sized), options: PublishOptions) -> Pending<MessageId> {
-        let Reader { client, room, thread, .. } = &*self.reader;
-        queued(client.publish_with(room, body, thread.iter().copied().fold(options, PublishOptions::parent)))
+        let Reader { client, room, .. } = &*self.reader;
+        let options = self.reader.options.thread.into_iter().fold(options, PublishOptions::parent);
+        let params = Json::of(&options.0.in_room(room).with_body(body)).map_err(Into::into);
+        self.show(params.and_then(|params| client.publish_unreported(params)).unwrap_or_else(Pending::failed))
+    }
+
+    /// Moves to where a new message of the user will be.
+    fn show(&self, write: Pending<Receipt>) -> Pending<MessageId> {
+        if write.ticket().is_some() && self.reader.view.lock().is_away_from_end() {
+            drop(self.jump_to(Anchor::End));
+        }
+        queued(write)
     }
 
     /// Removes a failed message, or a pending one that cannot have been committed. Returns whether it did.
     #[must_use]
     pub fn cancel(&self, id: MessageId) -> bool {
-        let Reader { client, view, .. } = &*self.reader;
-        id.ticket().is_some_and(|ticket| {
-            client.cancel(ticket) || view.change(|state| state.take_failed(ticket)).is_some()
-        })
+        id.ticket().is_some_and(|ticket| self.reader.client.cancel(ticket))
     }
 
     /// Sends a failed message again, as a new one with the same body, parent, mentions and files.
     pub fn retry(&self, id: MessageId) -> Pending<MessageId> {
-        let Reader { client, view, .. } = &*self.reader;
-        let failed = id.ticket().and_then(|ticket| view.change(|state| state.take_failed(ticket)));
-        let Some((ticket, failed)) = id.ticket().zip(failed) else {
-            return Pending::failed(Failure::Invalid("the timeline has no failed message with this id"));
-        };
-        let write = client.write("publish", &failed.draft);
-        if write.ticket().is_none() {
-            view.change(|state| state.unconfirmed.insert(ticket, failed));
+        match id.ticket() {
+            Some(ticket) => self.show(self.reader.client.retry(ticket)),
+            None => Pending::failed(Failure::Invalid("the timeline has no failed message with this id")),
         }
-        queued(write)
     }
 
-    /// Adds a page of older messages, if there are any. Offline, it fails after the client's call timeout.
+    /// Replaces the list with the page at an anchor. It completes when that page or the page of a later jump shows, and
+    /// offline waits for a connection.
+    pub fn jump_to(&self, anchor: Anchor) -> Pending<()> {
+        let shown = {
+            let state = &mut *self.reader.view.lock();
+            state.wanted = Some(anchor);
+            state.await_page()
+        };
+        self.reader.view.wake.notify_one();
+        shown
+    }
+
+    /// Sets whether the timeline is out of the user's sight. It then stays current, but suppresses no notifications.
+    pub fn set_background(&self, is_background: bool) {
+        self.reader.view.lock().options.is_background = is_background;
+        self.reader.view.wake.notify_one();
+    }
+
+    /// Adds a page of older messages, if there are any. Offline, it fails after the client's call timeout, except that a
+    /// [`cached`](TimelineValue::cached) timeline waits for its first page.
     pub fn load_older(&self) -> Pending<()> {
         self.reader.clone().load(Side::Older)
     }
@@ -137,21 +222,28 @@ impl Timeline {
         self.reader.clone().load(Side::Newer)
     }
 
-    /// Moves the room's read marker to the highest `seq` in the list, as [`Commands::read`] does. It sends
-    /// nothing if it has done so before. Threads have no marker of their own.
+    /// Moves the read marker to the highest `seq` in the list, as [`Commands::read`] does. It sends nothing if it has done
+    /// so before. In a thread it moves only that thread's marker, and none if the server lacks the feature `attention`.
     pub fn mark_read(&self) -> Pending<()> {
         let (Reader { client, room, .. }, view) = (&*self.reader, self.reader.view.clone());
         let place = {
             let state = &mut *view.lock();
-            let seq = state.highest_seq();
+            let seq = state.last_seen();
             state.epoch.zip(seq.filter(|seq| std::mem::replace(&mut state.marked, *seq) != *seq))
         };
         let Some((epoch, seq)) = place else { return Pending::new(async { Ok(()) }).unstored() };
         // The client may already know of a later room. Unlike `epoch`, this member works with any server.
         let params = Params::room(room).with("known_epoch", &epoch).with("seq", &seq);
+        let params =
+            self.reader.options.thread.iter().fold(params, |params, thread| params.with("thread", thread));
         let read = client.call::<Marker>("read", &params);
-        let task =
-            runtime::spawn(async move { read.await.map(drop).inspect_err(|_| view.lock().marked = 0) });
+
+        let task = runtime::spawn(async move {
+            match read.await {
+                Err(error) if error.code() == Some(ErrorCode::Unsupported) => Ok(()),
+                outcome => outcome.map(drop).inspect_err(|_| view.lock().marked = 0),
+            }
+        });
         Pending::new(async { task.await.map_err(|_| Failure::Closed)? }).unstored()
     }
 }

@@ -4,18 +4,26 @@
 //! later. So a page must be at least as new as the last applied entry. The rows are a range of the merged order, which
 //! in a global room is not that of their `seq`. Other users' reactions may be missing until their totals arrive.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-use tigerchat_protocol::client::{Output, json};
+use serde::Deserialize;
+use tigerchat_protocol::client::{Notice, Output};
+use tokio::sync::oneshot;
 
-use super::message::{Delivery, Message, MessageId};
+use super::message::{Delivery, Message, MessageChange, MessageId, NoticeKind};
+use super::outdated::{Outdated, Standing};
+use super::own_writes::{Identity, OwnWrites};
+use super::timeline::{Anchor, TimelineOptions};
+use super::timeline_copy::{Header, KeptMessage};
 use super::view::{Effect, Model, ViewStatus};
+use crate::ledger::{Copies, FailedWrites, ViewCopy};
 use crate::shared::Event;
-use crate::{Entry, EntryKind, Failure, Json, MessageTotals, Page, QueuedWrite, Receipt, State, Ticket};
-
-const FAILED_MAX: usize = 100;
+use crate::{
+    Entry, EntryKind, Failure, Json, MessageTotals, Page, Pending, QueuedWrite, Receipt, State, Summary,
+    Ticket,
+};
 
 /// A snapshot of a [`Timeline`](super::Timeline).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,8 +35,12 @@ pub struct TimelineValue {
     pub messages: Vec<Arc<Message>>,
     /// Older messages can be loaded.
     pub has_older: bool,
-    /// Older pages have pushed the newest messages beyond the limit.
+    /// Newer messages can be loaded: it shows an earlier position, or older pages have pushed them beyond the limit.
     pub has_newer: bool,
+    /// It is a recent copy, which the server has yet to confirm.
+    pub cached: bool,
+    /// The `seq` of the first message that was unread when it last opened at or jumped to [`Anchor::Unread`].
+    pub first_unread: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,43 +60,28 @@ pub(super) enum Stale {
 #[derive(Debug)]
 struct Row {
     seq: u64,
+    key: [u8; 16],
     as_of: u64,
     /// The user has at most this many reactions to the message, including any that a full list hides.
     own_max: usize,
     message: Arc<Message>,
+    /// The last result of [`Self::with_changes`], so that it keeps its `Arc`.
+    changed: RefCell<Option<Arc<Message>>>,
 }
 
 impl Row {
+    fn with_changes(&self, changes: Option<Vec<MessageChange>>) -> Arc<Message> {
+        let last = self.changed.take();
+        let Some(changes) = changes else { return self.message.clone() };
+
+        let message = Message::clone(&self.message).with_changes(changes);
+        let shown = last.filter(|last| **last == message).unwrap_or_else(|| message.into());
+        self.changed.borrow_mut().insert(shown).clone()
+    }
+
     /// Its place in the merged order.
     fn rank(&self) -> (Option<[u8; 16]>, u64) {
         (self.message.origin.as_ref().map(|origin| origin.id), self.seq)
-    }
-}
-
-/// The members of a `publish` that a retry repeats.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Draft {
-    room: String,
-    body: Json,
-    #[serde(default, deserialize_with = "json::optional_number")]
-    parent: Option<u64>,
-    mentions: Option<Json>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    attachments: Option<Json>,
-}
-
-#[derive(Debug)]
-pub(super) struct Unconfirmed {
-    pub(super) draft: Draft,
-    key: Option<[u8; 16]>,
-    /// The epoch and the position in its receipt.
-    place: Option<(u64, u64)>,
-    message: Arc<Message>,
-}
-
-impl Unconfirmed {
-    fn has_failed(&self) -> bool {
-        matches!(self.message.delivery, Delivery::Failed(_))
     }
 }
 
@@ -92,7 +89,14 @@ impl Unconfirmed {
 pub(super) struct TimelineState {
     pub(super) status: ViewStatus,
     pub(super) epoch: Option<u64>,
-    pub(super) unconfirmed: BTreeMap<Ticket, Unconfirmed>,
+    pub(super) options: TimelineOptions,
+    /// The rows are from a copy. The next page replaces them.
+    pub(super) is_cached: bool,
+    /// The anchor whose page has yet to show.
+    pub(super) wanted: Option<Anchor>,
+    pub(super) outdated: Outdated,
+    /// The position of the subscription.
+    pub(super) received: u64,
     /// The last position that was marked as read.
     pub(super) marked: u64,
     /// The number of connections since the start.
@@ -100,28 +104,39 @@ pub(super) struct TimelineState {
     /// The id of the cluster in which it last started.
     cluster: Option<String>,
     room: String,
-    thread: Option<u64>,
-    limit: usize,
-    user: String,
+    own: OwnWrites,
+    standing: Standing,
+    features: Vec<String>,
+    is_client_in_background: bool,
+    /// The subscription has caught up before.
+    was_live: bool,
+    /// The calls that wait for the page of `wanted`.
+    waiters: Vec<oneshot::Sender<Result<(), Failure>>>,
+    first_unread: Option<u64>,
     blocked: Arc<BTreeSet<String>>,
     rows: VecDeque<Row>,
     has_older: bool,
     has_newer: bool,
     /// No message up to this entry remains to be appended.
     head: u64,
+    /// Every row has the user's changes up to this entry.
+    applied: u64,
 }
 
 impl Model for TimelineState {
     type Value = TimelineValue;
 
     fn value(&self) -> TimelineValue {
-        let unconfirmed = self.unconfirmed.values().map(|item| &item.message);
-        let messages = self.rows.iter().map(|row| &row.message).chain(unconfirmed).cloned().collect();
+        let mut changes = self.own.changes(self.epoch);
+        let committed = self.rows.iter().map(|row| row.with_changes(changes.remove(&row.seq)));
+        let messages = committed.chain(self.own.messages().cloned()).collect();
         TimelineValue {
             status: self.status.clone(),
             messages,
             has_older: self.has_older,
             has_newer: self.has_newer,
+            cached: self.is_cached,
+            first_unread: self.first_unread,
         }
     }
 
@@ -132,20 +147,26 @@ impl Model for TimelineState {
             Event::Output(Output::Written(ticket, outcome)) => {
                 effect.is_changed = self.on_written(*ticket, outcome);
             }
-            Event::Output(Output::Inbox(room, _)) => effect.wakes = *room == self.room,
-            Event::Output(Output::State(State::Connected(connected))) => {
-                (self.user, self.connections) = (connected.user.clone(), self.connections + 1);
+            Event::Output(Output::Inbox(room, state)) if *room == self.room => {
+                if state.is_some() {
+                    self.standing.on_membership(&mut self.outdated);
+                }
                 effect.wakes = true;
-                for item in self.unconfirmed.values_mut().filter(|item| item.message.author.is_empty()) {
-                    Arc::make_mut(&mut item.message).author.clone_from(&self.user);
-                    effect.is_changed = true;
-                }
             }
-            Event::Delayed(ticket, error) => {
-                if let Some(item) = self.unconfirmed.get_mut(&ticket) {
-                    Arc::make_mut(&mut item.message).delivery = Delivery::Pending(Some(error.clone().into()));
-                    effect.is_changed = true;
-                }
+            Event::Output(Output::State(State::Connected(connected))) => {
+                self.connections += 1;
+                self.set_features(&connected.features);
+                effect = Effect { is_changed: self.own.set_user(&connected.user), wakes: true };
+            }
+            Event::Notice(Notice::Delayed(ticket, error)) => {
+                effect.is_changed =
+                    self.own.set_delivery(*ticket, Delivery::Pending(Some(error.clone().into())));
+            }
+            Event::Notice(notice) => effect.wakes = self.on_notice(notice),
+            Event::Failed(failed) => effect.is_changed = self.on_failed(failed),
+            Event::Background(is_background) => {
+                self.is_client_in_background = is_background;
+                effect.wakes = true;
             }
             Event::Output(_) => {}
         }
@@ -153,6 +174,11 @@ impl Model for TimelineState {
     }
 
     fn set_blocked(&mut self, users: Arc<BTreeSet<String>>) {
+        // Pages leave out the reactions of blocked users.
+        if users != self.blocked && self.is_loaded() {
+            self.outdated.up_to = u64::MAX;
+        }
+
         for Row { message, .. } in &mut self.rows {
             if users.contains(&message.author) != message.blocked {
                 Arc::make_mut(message).blocked ^= true;
@@ -161,16 +187,181 @@ impl Model for TimelineState {
         self.blocked = users;
     }
 
+    fn copy(&self) -> Option<ViewCopy> {
+        let epoch = self.epoch.filter(|_| !self.is_cached && !self.has_newer)?;
+        let skipped = self.rows.len().saturating_sub(self.options.page_size as usize);
+        let header = Json::of(&Header { epoch, has_older: self.has_older || skipped > 0 }).ok()?;
+
+        let kept = self
+            .rows
+            .range(skipped..)
+            .map(|row| KeptMessage::new(row.seq, row.key, Message::clone(&row.message)));
+        let parts = kept.map(|message| message.to_part(&self.room)).collect();
+        Some(ViewCopy { name: self.copy_name(), room: Some(self.room.clone()), header, parts })
+    }
+
+    fn room(&self) -> Option<&str> {
+        Some(&self.room)
+    }
+
+    fn settled(&self) -> Vec<Ticket> {
+        self.own.settled.iter().copied().collect()
+    }
+
     fn clear(&mut self, status: ViewStatus) {
         (self.rows, self.head, self.epoch, self.marked, self.has_older, self.has_newer) = Default::default();
-        self.unconfirmed.retain(|_, item| item.place.is_none());
+        self.is_cached = false;
+        self.first_unread = None;
+        self.own.drop_acknowledged();
+
+        if let ViewStatus::Failed(failure) = &status {
+            self.waiters.drain(..).for_each(|waiter| _ = waiter.send(Err(failure.clone())));
+            if *failure == Failure::LoggedOut {
+                self.own.clear();
+            }
+        }
         self.status = status;
     }
 }
 
 impl TimelineState {
-    pub(super) fn new(room: &str, thread: Option<u64>, limit: usize, user: &str) -> Self {
-        Self { room: room.into(), thread, limit, user: user.into(), ..Self::default() }
+    pub(super) fn new(room: &str, options: TimelineOptions, user: &str) -> Self {
+        let own = OwnWrites::new(room, options, user);
+        Self { room: room.into(), options, wanted: Some(options.anchor), own, ..Self::default() }
+    }
+
+    fn copy_name(&self) -> String {
+        let TimelineOptions { thread, omits_replies, has_notices, .. } = self.options;
+        format!("timeline/{}/{}/{has_notices}/{}", thread.unwrap_or(0), !omits_replies, self.room)
+    }
+
+    /// Shows the client's copy, if it has one that can be read and that includes the anchor.
+    pub(super) fn restore(&mut self, copies: &mut Copies) -> Option<()> {
+        let copy = copies.find(&self.copy_name())?;
+        let Header { epoch, has_older } = copy.header.parse().ok()?;
+        let skipped = copy.parts.len().saturating_sub(self.options.page_size as usize);
+        let kept: Vec<KeptMessage> =
+            copy.parts[skipped..].iter().map(|part| part.value.parse().ok()).collect::<Option<_>>()?;
+        if matches!(self.options.anchor, Anchor::Message(seq) if kept.iter().all(|it| it.seq != seq)) {
+            return None;
+        }
+
+        for message in kept {
+            let identity = Identity { epoch, seq: message.seq, key: message.key };
+            // Only the server confirms a write, because a recovery may have lost the copy's entry.
+            if !self.own.has(identity) {
+                let row = self.make_row(identity, message.into_message(epoch), 0);
+                self.rows.push_back(row);
+            }
+        }
+        self.epoch = Some(epoch);
+        self.has_older = has_older || skipped > 0;
+        self.is_cached = true;
+        self.status = ViewStatus::Ready;
+        Some(())
+    }
+
+    /// Whether the rows are from the server.
+    fn is_loaded(&self) -> bool {
+        self.epoch.is_some() && !self.is_cached
+    }
+
+    pub(super) fn is_background(&self) -> bool {
+        self.options.is_background || self.is_client_in_background
+    }
+
+    pub(super) fn has_feature(&self, feature: &str) -> bool {
+        self.features.iter().any(|name| name == feature)
+    }
+
+    /// After an upgrade, pages count differently.
+    pub(super) fn set_features(&mut self, features: &[String]) {
+        if self.features != features {
+            self.features = features.into();
+            self.outdated.up_to = u64::MAX;
+        }
+    }
+
+    /// Returns whether messages must be read again.
+    fn on_notice(&mut self, notice: &Notice) -> bool {
+        match notice {
+            // A page may have been read under a block that the client's list never had.
+            Notice::BlocksChanged => self.outdated.up_to = u64::MAX,
+            Notice::Removed(room) if *room == self.room => self.on_role_change(),
+            // The push has a count, but does not say which of the live replies it includes.
+            Notice::ThreadRead { room, thread } if *room == self.room => {
+                self.standing.on_membership(&mut self.outdated);
+                self.outdated.seqs.insert(*thread);
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    fn on_role_change(&mut self) {
+        self.standing = Standing::Unknown;
+        self.outdated.has_parents |= self.has_feature("attention");
+    }
+
+    pub(super) fn subscribe_at(&mut self, seq: u64) {
+        self.received = seq;
+        self.was_live = false;
+        self.standing = Standing::Unknown;
+    }
+
+    /// A subscription that resumes has missed the markers of threads.
+    pub(super) fn on_live(&mut self) {
+        if std::mem::replace(&mut self.was_live, true) {
+            self.outdated
+                .seqs
+                .extend(self.rows.iter().filter(|row| row.message.unread_replies > 0).map(|row| row.seq));
+        }
+    }
+
+    pub(super) fn take_outdated(&mut self) -> BTreeSet<u64> {
+        let outdated = std::mem::take(&mut self.outdated);
+        let messages = self.rows.iter().filter(|row| row.message.notice.is_none());
+        messages.filter(|row| outdated.includes(row.seq, &row.message)).map(|row| row.seq).collect()
+    }
+
+    /// Whether a new message would be outside the window, now or after the jump that is due.
+    pub(super) fn is_away_from_end(&self) -> bool {
+        self.wanted.map_or(self.has_newer, |anchor| anchor != Anchor::End)
+    }
+
+    /// Completes when the page of `wanted` shows.
+    pub(super) fn await_page(&mut self) -> Pending<()> {
+        if let ViewStatus::Failed(failure) = &self.status {
+            return Pending::failed(failure.clone());
+        }
+
+        let (waiter, shown) = oneshot::channel();
+        self.waiters.retain(|waiter| !waiter.is_closed());
+        self.waiters.push(waiter);
+        Pending::new(async { Ok(shown.await.unwrap_or(Err(Failure::Closed))?) }).unstored()
+    }
+
+    /// Where the next window is: at the anchor that was asked for, or else where the user is.
+    pub(super) fn begin_load(&mut self) -> Anchor {
+        self.outdated = Outdated::default();
+        let middle = self.rows.get(self.rows.len() / 2).filter(|_| self.has_newer);
+        self.wanted.unwrap_or(middle.map_or(Anchor::End, |row| Anchor::Message(row.seq)))
+    }
+
+    pub(super) fn end_load(&mut self, anchor: Anchor) {
+        if self.wanted.take_if(|wanted| *wanted == anchor).is_some() {
+            self.waiters.drain(..).for_each(|waiter| _ = waiter.send(Ok(())));
+        }
+    }
+
+    pub(super) fn find_unread(&mut self, anchor: Anchor, marker: Option<u64>) {
+        if anchor == Anchor::Unread {
+            let counts =
+                |it: &Message| it.author != self.own.user && it.notice.is_none() && it.body.is_some();
+            let first = marker
+                .and_then(|marker| self.rows.iter().find(|row| row.seq > marker && counts(&row.message)));
+            self.first_unread = first.map(|row| row.seq);
+        }
     }
 
     /// Drops what came from another cluster. A lost message that was acknowledged would otherwise wait for its entry.
@@ -190,20 +381,17 @@ impl TimelineState {
         row.map(|row| &*row.message)
     }
 
-    pub(super) fn index_of(&self, seq: u64) -> Option<usize> {
+    fn index_of(&self, seq: u64) -> Option<usize> {
         if self.is_global() {
             return self.rows.iter().rposition(|row| row.seq == seq);
         }
         self.rows.binary_search_by_key(&seq, |row| row.seq).ok()
     }
 
-    pub(super) fn highest_seq(&self) -> Option<u64> {
-        self.rows.iter().map(|row| row.seq).max()
-    }
-
-    /// The lowest `seq` in the window that is above this one.
-    pub(super) fn seq_after(&self, after: u64) -> Option<u64> {
-        self.rows.iter().map(|row| row.seq).filter(|seq| *seq > after).min()
+    /// The position for a read marker. The room counts replies as unread, so it passes those that the list leaves out.
+    pub(super) fn last_seen(&self) -> Option<u64> {
+        let highest = self.rows.iter().map(|row| row.seq).max()?;
+        Some(if self.options.omits_replies && !self.has_newer { highest.max(self.head) } else { highest })
     }
 
     pub(super) fn is_global(&self) -> bool {
@@ -215,14 +403,25 @@ impl TimelineState {
         self.rows.is_empty() && self.has_older
     }
 
-    /// Starts again from the newest page.
+    /// Replaces the window with a page. A message that stays keeps its id.
     pub(super) fn reset(&mut self, page: Page) {
-        (self.rows, self.head, self.marked) = Default::default();
-        (self.epoch, self.has_older) = (Some(page.epoch), page.older);
+        let mut old = BTreeMap::from_iter(self.rows.drain(..).map(|row| ((row.seq, row.key), row.message)));
+        self.epoch = Some(page.epoch);
+        self.has_older = page.older;
+        self.head = page.head;
+        self.applied = page.head;
+        self.marked = 0;
+        self.is_cached = false;
         if self.status != ViewStatus::Ready {
             self.status = ViewStatus::Loading;
         }
-        self.extend(Side::Newer, Page { newer: false, ..page });
+        self.extend(Side::Newer, page);
+
+        for row in &mut self.rows {
+            if let Some(old) = old.remove(&(row.seq, row.key)) {
+                row.message = succeed(old, Message::clone(&row.message));
+            }
+        }
     }
 
     /// Adds a page that adjoins the window. Beyond the limit, messages leave at the other end.
@@ -245,7 +444,11 @@ impl TimelineState {
     pub(super) fn refresh(&mut self, page: Page) {
         for entry in page.messages {
             let Some(row) = self.index_of(entry.seq).map(|at| &mut self.rows[at]) else { continue };
-            row.message = Message::committed(Some(row.message.id), row.message.blocked, entry).into();
+            if entry.unread_replies > 0 {
+                self.standing.on_membership(&mut self.outdated);
+            }
+
+            row.message = succeed(row.message.clone(), Message::committed(entry));
             row.as_of = page.head;
         }
     }
@@ -267,98 +470,123 @@ impl TimelineState {
     /// Applies the room's next entry.
     pub(super) fn apply(&mut self, entry: Entry) -> Option<Stale> {
         let (seq, stale) = (entry.seq, self.apply_to_target(&entry));
+        if entry.kind == EntryKind::Member && is_about(&entry, &self.own.user) {
+            self.on_role_change();
+        }
+
         // A page that reaches the head lacks the late messages that belong before it.
         let may_be_new = seq > self.head || entry.origin.is_some();
-        if entry.kind == EntryKind::Message && may_be_new && self.includes(entry.parent) {
+        if may_be_new && self.lists(&entry) {
             let row = self.confirm(entry, seq);
             self.insert(row);
+        } else if entry.author == self.own.user {
+            self.own.confirm(Identity::of(&entry));
         }
-        self.advance(seq);
+        self.receive(seq);
         stale
     }
 
     fn apply_to_target(&mut self, entry: &Entry) -> Option<Stale> {
         let erased = entry.erased_seq();
+        if erased.is_some() && self.standing == Standing::Visitor {
+            // The parent that was read may have lacked an unread reply only because of this erasure.
+            self.standing = Standing::Unknown;
+        }
+
         let Some(at) = self.index_of(erased.or(entry.parent)?) else {
             return erased
                 .filter(|erased| self.rows.iter().any(|row| row.seq < *erased))
                 .map(Stale::ParentOf);
         };
+
+        let is_own = entry.author == self.own.user;
+        let is_unread_reply = entry.kind == EntryKind::Message && !is_own && self.has_feature("attention");
+        let hides_reactions = self.has_feature("accounts");
         let row = &mut self.rows[at];
-        if entry.kind == EntryKind::Reaction && entry.author == self.user {
+        if entry.kind == EntryKind::Reaction && is_own {
             row.own_max = row.own_max.saturating_add(1);
         }
+        if erased.is_some() {
+            self.outdated.seqs.extend(row.message.parent);
+        }
+        if entry.seq <= row.as_of {
+            return None;
+        }
 
-        let is_current = entry.seq <= row.as_of || Arc::make_mut(&mut row.message).apply(entry, &self.user);
+        let is_current = if entry.kind == EntryKind::Reaction && self.blocked.contains(&entry.author) {
+            // The server may have been upgraded since it listed its features, so without this one a page decides.
+            hides_reactions
+        } else {
+            let message = Arc::make_mut(&mut row.message);
+            message.apply(entry, &self.own.user) && (!is_unread_reply || self.standing.count_reply(message))
+        };
         (!is_current).then_some(Stale::Message(row.seq))
     }
 
+    pub(super) fn apply_summary(&mut self, summary: Summary) {
+        for totals in summary.messages {
+            let outdated = self.apply_totals(totals);
+            self.outdated.seqs.extend(outdated);
+        }
+        self.outdated.up_to = self.outdated.up_to.max(summary.stale.unwrap_or(0));
+        self.receive(summary.seq);
+    }
+
     /// Replaces a message's counts. Returns the message if it must be read again.
-    pub(super) fn apply_totals(&mut self, totals: MessageTotals) -> Option<u64> {
+    fn apply_totals(&mut self, totals: MessageTotals) -> Option<u64> {
         let at = self.index_of(totals.seq)?;
         let row = &mut self.rows[at];
         if totals.as_of <= row.as_of || row.message.body.is_none() {
             return None;
         }
-        (!Arc::make_mut(&mut row.message).set_totals(totals.reactions, row.own_max)).then_some(row.seq)
+
+        // All subscribers share the totals, so they include the reactions of blocked users.
+        let are_usable = self.blocked.is_empty() || row.message.is_wave(&totals.reactions);
+        let is_current =
+            are_usable && Arc::make_mut(&mut row.message).set_totals(totals.reactions, row.own_max);
+        (!is_current).then_some(row.seq)
     }
 
-    /// Notes a write of the outbox, or its key. Returns whether that adds a message.
+    /// Notes a write of the outbox, or its key. Returns whether that changes the list.
     pub(super) fn on_saved(&mut self, write: &QueuedWrite) -> bool {
-        if let Some(item) = self.unconfirmed.get_mut(&write.ticket) {
-            item.key = write.key;
-            return false;
-        }
-        let Some(Ok(draft)) = (write.method == "publish").then(|| write.params.parse::<Draft>()) else {
-            return false;
-        };
-        let parent = draft.parent.filter(|parent| *parent > 0);
-        let is_listed = draft.room == self.room && self.includes(parent);
-        if is_listed {
+        let is_new = self.own.on_saved(write);
+        if is_new {
             // A write gets a new key after its entry has arrived only if a recovery has lost that entry.
             self.rows.retain(|row| row.message.id != MessageId::of(write.ticket));
-
-            let message =
-                Message::pending(write.ticket, self.user.clone(), draft.body.clone(), parent).into();
-            self.unconfirmed
-                .insert(write.ticket, Unconfirmed { draft, key: write.key, place: None, message });
         }
-        is_listed
+        is_new
     }
 
     fn on_written(&mut self, ticket: Ticket, outcome: &Result<Receipt, Failure>) -> bool {
-        let Some(item) = self.unconfirmed.get_mut(&ticket) else { return false };
-        let message = Arc::make_mut(&mut item.message);
-        match outcome {
-            // A failed timeline receives no entries, so nothing would replace the message.
-            Ok(_) if matches!(self.status, ViewStatus::Failed(_)) => _ = self.unconfirmed.remove(&ticket),
-            Ok(receipt) => {
-                (message.delivery, message.seq, message.time) =
-                    (Delivery::Sent, Some(receipt.seq), receipt.time);
-                item.place = Some((receipt.epoch, receipt.seq));
-                self.advance(0);
-            }
-            // It stays in the store.
-            Err(Failure::Closed) => {}
-            Err(Failure::Cancelled) => _ = self.unconfirmed.remove(&ticket),
-            Err(failure) => {
-                message.delivery = Delivery::Failed(failure.clone());
-                let mut failed = self.unconfirmed.iter().filter(|(_, item)| item.has_failed());
-                if let Some((&oldest, _)) = failed.nth_back(FAILED_MAX) {
-                    self.unconfirmed.remove(&oldest);
-                }
-            }
+        if !self.own.on_written(ticket, outcome) {
+            return false;
         }
+
+        // A failed timeline receives no entries, so nothing would replace the write.
+        if matches!(self.status, ViewStatus::Failed(_)) {
+            self.own.drop_acknowledged();
+        }
+        self.advance(0);
         true
     }
 
-    pub(super) fn take_failed(&mut self, ticket: Ticket) -> Option<Unconfirmed> {
-        self.unconfirmed.get(&ticket).filter(|item| item.has_failed())?;
-        self.unconfirmed.remove(&ticket)
+    fn on_failed(&mut self, failed: &FailedWrites) -> bool {
+        // A copy proves no commit, because a recovery may have lost its entries.
+        let has_entry =
+            |write: &QueuedWrite| !self.is_cached && self.rows.iter().any(|row| Some(row.key) == write.key);
+        let is_changed = self.own.set_failed(failed, has_entry);
+        if is_changed {
+            let listed = BTreeSet::from_iter(self.own.messages().map(|message| message.id));
+            self.rows.retain(|row| !listed.contains(&row.message.id));
+        }
+        is_changed
     }
 
-    fn includes(&self, parent: Option<u64>) -> bool {
-        self.thread.is_none() || parent == self.thread
+    fn lists(&self, entry: &Entry) -> bool {
+        match entry.kind {
+            EntryKind::Message => self.options.lists(entry.parent),
+            _ => self.options.has_notices && NoticeKind::of(entry).is_some(),
+        }
     }
 
     /// Adds a row, unless the window has it or it belongs to a page that is not loaded.
@@ -372,35 +600,65 @@ impl TimelineState {
     }
 
     fn trim(&mut self, side: Side) {
-        let excess = self.rows.len().saturating_sub(self.limit);
+        let limit = self.options.limit as usize;
+        let excess = self.rows.len().saturating_sub(limit);
         if side == Side::Older {
             self.rows.drain(..excess);
             self.has_older |= excess > 0;
         } else {
-            self.rows.truncate(self.limit);
+            self.rows.truncate(limit);
             self.has_newer |= excess > 0;
         }
     }
 
-    /// An acknowledged message stays until its entry has arrived, so that it never disappears in between.
+    /// Notes that the subscription has delivered or summarized the entries up to this one.
+    fn receive(&mut self, seq: u64) {
+        self.received = seq;
+        self.applied = self.applied.max(seq);
+        self.advance(seq);
+    }
+
     fn advance(&mut self, seq: u64) {
         self.head = self.head.max(seq);
-        let Some(current) = self.epoch else { return };
-        self.unconfirmed
-            .retain(|_, item| item.place.is_none_or(|(epoch, seq)| epoch == current && seq > self.head));
+        if let Some(epoch) = self.epoch.filter(|_| !self.is_cached) {
+            self.own.advance(epoch, self.head, self.applied);
+        }
     }
 
-    /// Makes a row, which takes the place of the unconfirmed message with its key or its position.
     fn confirm(&mut self, entry: Entry, as_of: u64) -> Row {
-        let is_same =
-            |item: &Unconfirmed| item.key == Some(entry.key) || item.place == Some((entry.epoch, entry.seq));
-        let mut own = self.unconfirmed.iter().take_while(|_| entry.author == self.user);
-        let ticket = own.find_map(|(ticket, item)| is_same(item).then_some(*ticket));
-        let id = ticket.and_then(|ticket| self.unconfirmed.remove(&ticket)).map(|item| item.message.id);
-        let is_blocked = self.blocked.contains(&entry.author);
-
-        let seq = entry.seq;
-        let message = Message::committed(id, is_blocked, entry);
-        Row { seq, as_of, own_max: message.own_max(), message: message.into() }
+        self.make_row(Identity::of(&entry), Message::committed(entry), as_of)
     }
+
+    /// Makes a row, which takes the place of the user's write with its key or its position.
+    fn make_row(&mut self, identity: Identity, mut message: Message, as_of: u64) -> Row {
+        if message.author == self.own.user {
+            message.id = self.own.confirm(identity).unwrap_or(message.id);
+        }
+        message.blocked = self.blocked.contains(&message.author);
+
+        let Identity { seq, key, .. } = identity;
+        Row {
+            seq,
+            key,
+            as_of,
+            own_max: message.own_max(),
+            message: message.into(),
+            changed: RefCell::default(),
+        }
+    }
+}
+
+/// The new state of a message under its old id, and in its old `Arc` if nothing has changed.
+fn succeed(old: Arc<Message>, new: Message) -> Arc<Message> {
+    let new = Message { id: old.id, blocked: old.blocked, ..new };
+    if *old == new { old } else { new.into() }
+}
+
+/// Whether the entry of a member's change may concern this user.
+fn is_about(entry: &Entry, user: &str) -> bool {
+    #[derive(Deserialize)]
+    struct Change {
+        user: String,
+    }
+    entry.body.as_ref().and_then(|body| body.parse::<Change>().ok()).is_none_or(|change| change.user == user)
 }

@@ -82,7 +82,8 @@ async fn chat(args: &Chat) -> Result<ExitCode, ChatError> {
 }
 
 async fn connect(args: &Chat) -> Result<Client, ChatError> {
-    let mut builder = Client::builder(&args.edge).connect_timeout(CONNECT_TIMEOUT);
+    let outbox = args.outbox.as_ref().map(FileStore::open).transpose()?;
+    let mut builder = Client::bare_builder(args.edge.clone(), outbox).connect_timeout(CONNECT_TIMEOUT);
     if let Some(path) = args.token_file.clone() {
         read_token(&path)?;
         builder = builder.token_source(move || std::future::ready(read_token(&path)));
@@ -92,9 +93,6 @@ async fn connect(args: &Chat) -> Result<Client, ChatError> {
     }
     if let Some(path) = &args.ca_file {
         builder = builder.root_certificates(std::fs::read(path).map_err(cannot("read", path))?);
-    }
-    if let Some(path) = &args.outbox {
-        builder = builder.outbox(FileStore::open(path)?);
     }
     if let Some(tenant) = args.verify {
         builder = builder.verify_chain(TenantId(tenant));
