@@ -35,8 +35,9 @@ export function watchBadges(connection: Connection, onChange: (change: RoomChang
         } else if (info.role === "none") report({ room, removed: true });
         else if (info.hidden) report({ room, removed: true, hidden: true });
         else {
-          const { head, role, read = "0", unread = 0, mentions, silenced } = info;
-          report({ room, head, role, read, unread, ...(mentions && { mentions }), ...(silenced && { silenced }) });
+          const { head, role, read = "0", unread = 0, mentions, first_mention, notify, silenced } = info;
+          const flags = Object.entries({ mentions, first_mention, notify, silenced }).filter(([, value]) => value);
+          report({ room, head, role, read, unread, ...Object.fromEntries(flags) });
         }
       }
       checkNext(link, 0);

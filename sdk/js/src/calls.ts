@@ -1,4 +1,5 @@
 // Calls that are not in the outbox: each waits for a connection, and is retried until its deadline.
+import { abortReason, throwIfAborted } from "./abort.js";
 import { actingUser, type CallOptions } from "./api.js";
 import { checkConditions, withEpoch } from "./conditions.js";
 import type { Connection } from "./connection.js";
@@ -57,13 +58,13 @@ export class Calls {
       const { signal } = options;
       const as = actingUser(options);
       const { state } = this.#connection;
-      signal?.throwIfAborted();
+      throwIfAborted(signal);
       if (state.status === "closed") throw closedError(state.error);
       if (this.#calls.size >= CALLS_MAX) throw new ClientError("queue_full", `${CALLS_MAX} calls are unanswered`);
       checkConditions(method, params);
       const copy = snapshot(params);
       const epoch = this.#connection.epochs.get((copy as { room?: string }).room);
-      const abort = (): void => call.settle(signal?.reason, true);
+      const abort = (): void => call.settle(abortReason(signal!), true);
       const deadline = setTimeout(() => call.settle(timeoutError(method, this.#connection, call.lastError), true), this.#deadline);
       const call: Call = {
         method, params: copy, as, epoch, due: true, failures: 0,

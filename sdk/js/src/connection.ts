@@ -7,6 +7,7 @@ import { featuresFor } from "./features.js";
 import { LATE_KEY } from "./generated/methods.js";
 import { Heads } from "./heads.js";
 import { Link, type OpenSocket, openStandardSocket, TICK_MS } from "./link.js";
+import { isForeign, type Owner } from "./owner.js";
 import type { Feature, Identity, Op, Push, Session } from "./protocol.js";
 import { backoff, retryDelay } from "./retry.js";
 
@@ -24,6 +25,10 @@ export interface ConnectionOptions {
   url: string | string[];
   /** A token, or a function that gets a fresh one. It is called for each connection, and before each expiry. */
   token: string | (() => string | Promise<string>);
+  /** The user that the token must name. With it, the client knows what in its store is theirs before it connects, and stores recent views. */
+  user?: string;
+  /** The id of the tenant that the token must be of, for a store that several tenants share. */
+  tenant?: number;
   /** With a server token: the user to connect as. */
   as?: string;
   /** Verifies hash chains. `true` is for the default tenant; for another, give its id. */
@@ -49,7 +54,7 @@ const RENEW_PAUSE_MS = 250;
 /** A link that is dropped for its features sooner than this counts as a failed attempt. */
 const STABLE_MS = 1000;
 
-export class Connection extends Emitter<{ state: ConnectionState; push: Push }> {
+export class Connection extends Emitter<{ state: ConnectionState; push: Push; token_changed: void }> {
   state: ConnectionState = { status: "connecting" };
   /** The link, while it is logged in. */
   link?: Link;
@@ -61,6 +66,12 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
   readonly #urls: string[];
   readonly #ticker: ReturnType<typeof setInterval>;
   readonly #stopWake: () => void;
+  #token: ConnectionOptions["token"];
+  /** The value of `#token` at the last request for a token, and the value that an edge has accepted last. */
+  #tried: ConnectionOptions["token"];
+  #accepted: ConnectionOptions["token"];
+  /** The pushes of a link whose tenant is not yet checked. */
+  #earlyPushes: Push[] = [];
   #edge: number;
   /** The link, also during its handshake. */
   #current?: Link;
@@ -70,6 +81,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
   #refusedTokens = 0;
   login?: Login;
   user?: string;
+  tenant?: number;
   cluster?: string;
   /** The ids that the cluster had before its recoveries. */
   #formerClusters = new Set<string | undefined>();
@@ -85,17 +97,29 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
   constructor(options: ConnectionOptions) {
     super();
     this.#options = options;
+    this.#token = this.#tried = this.#accepted = options.token;
+    this.user = options.user;
+    this.tenant = options.tenant;
     this.#urls = endpoints(options.url, "ws");
     this.#edge = Math.floor(Math.random() * this.#urls.length);
     this.#ticker = setInterval(() => this.#tick(), TICK_MS);
     this.#stopWake = onWake(() => this.#wake());
     // Deferred, so that the caller can add listeners first.
-    queueMicrotask(() => this.#attempt());
+    queueMicrotask(() => this.#tokenRequest ?? this.#attempt());
   }
 
   /** The server's time in Unix milliseconds. It is valid while connected, and does not depend on the device's clock. */
   now(): number {
     return this.#clockOffset + performance.now();
+  }
+
+  setToken(token: ConnectionOptions["token"]): void {
+    if (token === this.#token) return;
+    this.#token = token;
+    this.#refusedTokens = 0;
+    // A handshake in flight notices the new token when it ends.
+    if (this.link) this.#renew();
+    else if (!this.#current) this.#attempt();
   }
 
   close(error?: TigerChatError): void {
@@ -124,7 +148,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
         else onError(new ClientError("connection_lost", "the token callback failed", cause));
       });
     const request = (this.#tokenRequest = { ticks: 0, fail });
-    const { token } = this.#options;
+    const token = (this.#tried = this.#token);
     new Promise<unknown>((resolve) => resolve(typeof token === "function" ? token() : token)).then(
       (value) => (typeof value === "string" ? finish(() => onToken(value)) : fail(new TypeError("it did not return a string"))),
       fail,
@@ -158,20 +182,42 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
     link.send<Session>("connect", params, (session) => {
       if (link !== this.#current) return;
       if (session instanceof TigerChatError) return this.#onRefused(link, session);
-      if (session.user !== (this.user ??= session.user)) {
-        return this.close(new ClientError("invalid_argument", "the token is of another user"));
-      }
       link.session = session;
-      this.link = link;
-      this.login = params;
-      this.features = session.features ?? [];
-      this.cluster = session.cluster;
       this.#clockOffset = Number(session.server_time) - performance.now();
-      this.#failuresBeforeLogin = this.#failures;
-      this.#failures = this.#refusedTokens = 0;
-      this.#planRenewal(session);
-      this.#setState({ status: "connected", user: session.user, edge });
+      if (token === this.login?.token) return this.#onLogin(link, edge, params, session);
+
+      // Another token may be of another tenant, which must receive nothing of this client.
+      link.send<Owner>("whoami", {}, (identity) => {
+        if (link !== this.#current) return;
+        if (identity instanceof TigerChatError) this.#onRefused(link, identity);
+        else this.#onLogin(link, edge, params, { user: session.user, tenant: identity.tenant });
+      });
     });
+  }
+
+  #onLogin(link: Link, edge: string, login: Login, owner: Owner): void {
+    if (isForeign(this, owner)) return this.close(new ClientError("invalid_argument", "the token is of another user or tenant"));
+
+    const session = link.session!;
+    this.user = owner.user;
+    this.tenant ??= owner.tenant;
+    this.link = link;
+    this.login = login;
+    this.features = session.features ?? [];
+    this.cluster = session.cluster;
+    this.#failuresBeforeLogin = this.#failures;
+    this.#failures = this.#refusedTokens = 0;
+
+    this.#onAccepted(this.#tried, session);
+    this.#setState({ status: "connected", user: session.user, edge });
+    for (const push of this.#earlyPushes.splice(0)) this.#onPush(link, push);
+  }
+
+  #onAccepted(token: ConnectionOptions["token"], identity: Identity): void {
+    if (token !== this.#accepted) this.emit("token_changed", undefined);
+    this.#accepted = token;
+    if (this.#tried === this.#token) this.#planRenewal(identity);
+    else this.#renew();
   }
 
   #onRefused(link: Link, error: TigerChatError): void {
@@ -185,10 +231,11 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
   }
 
   #mayTryAnotherToken(error: TigerChatError): boolean {
-    const hasCallback = typeof this.#options.token === "function";
+    if (this.#tried !== this.#token) return true;
+    const hasCallback = typeof this.#token === "function";
     const isUnusable = isError(error, "token_expired") || (hasCallback && isError(error, "unauthenticated"));
     // A callback that has worked before is probably returning an error page or a cached token, and will recover.
-    if (isUnusable && hasCallback && this.user !== undefined) return true;
+    if (isUnusable && hasCallback && this.login) return true;
     return isUnusable && ++this.#refusedTokens < REFUSED_TOKENS_MAX;
   }
 
@@ -210,6 +257,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
 
   #onClose(code: number, error: TigerChatError): void {
     this.#current = this.link = this.#tokenRequest = undefined;
+    this.#earlyPushes = [];
     this.#renewAt = Infinity;
     clearTimeout(this.#renewTimer);
     if (code >= 3500 && code < 4000) this.close(error);
@@ -245,6 +293,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
   }
 
   #onPush(link: Link, push: Push): void {
+    if (link !== this.link && !push.going_away) return void (link === this.#current && this.#earlyPushes.push(push));
     this.epochs.learn(push.room, push.event?.epoch);
     this.heads.onPush(push);
     if (!push.going_away) return this.emit("push", push);
@@ -253,7 +302,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
   }
 
   #planRenewal({ expires_at }: Identity): void {
-    if (expires_at === undefined || typeof this.#options.token === "string") return;
+    if (expires_at === undefined || typeof this.#token === "string") return;
     const left = Number(expires_at) - this.now();
     this.#renewIn(Math.max(left / 2, Math.min(left * RENEW_AFTER, left - RENEW_LEAD_MS)));
   }
@@ -261,6 +310,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
   #renewIn(delay: number): void {
     const wait = Math.max(delay, RENEW_PAUSE_MS);
     this.#renewAt = this.now() + wait;
+    clearTimeout(this.#renewTimer);
     // A longer delay overflows the timer, which then fires at once.
     this.#renewTimer = setTimeout(() => this.#renew(), Math.min(wait, 2 ** 31 - 1));
   }
@@ -271,13 +321,19 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
     this.#renewAt = Infinity;
     clearTimeout(this.#renewTimer);
     if (!link) return;
+
+    const source = this.#token;
     const onOutcome = (outcome: Identity | TigerChatError, token?: string): void => {
       if (link !== this.link) return;
-      if (outcome instanceof TigerChatError) this.#renewIn(retryDelay(outcome, this.#renewFailures++));
-      else {
+      if (!(outcome instanceof TigerChatError)) {
         this.#renewFailures = 0;
         this.login!.token = token!;
-        this.#planRenewal(outcome);
+        this.#onAccepted(source, outcome);
+      } else if (source !== this.#accepted && !isTemporary(outcome)) {
+        // The application has replaced the token, perhaps with another user's. The old login must not continue.
+        link.drop("has refused the new token", 0, outcome);
+      } else {
+        this.#renewIn(retryDelay(outcome, this.#renewFailures++));
       }
     };
     this.#requestToken((token) => link.send<Identity>("refresh", { token }, (outcome) => onOutcome(outcome, token)), onOutcome);

@@ -24,12 +24,22 @@ export function endpoints(addresses: string | string[], route: "ws" | "rpc"): st
 
 /** Calls `listener` when a page becomes visible, is unfrozen or goes online. Returns a function that stops that. */
 export function onWake(listener: () => void): () => void {
-  const stop = new AbortController();
-  if (globalThis.document) {
-    const wake = (): unknown => document.hidden || listener();
-    document.addEventListener("visibilitychange", wake, stop);
-    document.addEventListener("resume", listener, stop);
-    addEventListener("online", listener, stop);
-  }
-  return () => stop.abort();
+  const page = globalThis.document as Document | undefined;
+  if (!page) return () => {};
+
+  const stopVisibility = onVisibilityChange(() => page.hidden || listener());
+  page.addEventListener("resume", listener);
+  addEventListener("online", listener);
+  return () => {
+    stopVisibility();
+    page.removeEventListener("resume", listener);
+    globalThis.removeEventListener?.("online", listener);
+  };
+}
+
+/** Calls `listener` when a page is hidden or shown. Returns a function that stops that. */
+export function onVisibilityChange(listener: () => void): () => void {
+  const page = globalThis.document as Document | undefined;
+  page?.addEventListener("visibilitychange", listener);
+  return () => page?.removeEventListener("visibilitychange", listener);
 }

@@ -19,6 +19,7 @@ interface Stream extends Filter {
   head: bigint;
   presence: "none" | "counts" | undefined;
   markers: true | undefined;
+  background: true | undefined;
   live: boolean;
   tracksPresence: boolean;
   /** Without readers, the stream is abandoned and its pushes are ignored. */
@@ -84,6 +85,11 @@ export class Feed {
     if (paused === this.#paused.has(cursor) || !this.#cursors.has(cursor)) return;
     this.#paused[paused ? "add" : "delete"](cursor);
     this.#leave(cursor);
+  }
+
+  setBackground(cursor: Cursor, background: boolean): void {
+    cursor.options.background = background;
+    if (this.#cursors.has(cursor)) this.#reconcile();
   }
 
   onStateChange(): void {
@@ -167,11 +173,29 @@ export class Feed {
       const servesAll = stream.readers.size > 0 && active.every((cursor) => stream.readers.has(cursor) || this.#join(stream, cursor));
       this.#busy = false;
       if ((!servesAll || stream.readers.size === 0) && link) this.#unsubscribe(stream);
+      else if (link && stream.background !== this.#background(link)) this.#changeAttention(stream);
     } else if (this.#cursors.size === 0) {
       this.#onReleased();
     } else if (link && active.length > 0) {
       this.#subscribe(link, active);
     }
+  }
+
+  #background({ session }: Link): true | undefined {
+    return (session!.features?.includes("attention") && [...this.#cursors].every((cursor) => cursor.options.background)) || undefined;
+  }
+
+  #changeAttention(stream: Stream): void {
+    const background = this.#background(stream.link);
+    this.#busy = true;
+    stream.link.send("attention", { room: this.#room, background: background ?? false }, (reply) => {
+      this.#busy = false;
+      if (!(reply instanceof TigerChatError)) stream.background = background;
+      else if (isTemporary(reply)) this.#wait(stream.link, reply);
+      // A new subscription states its attention too.
+      else stream.readers.clear();
+      this.#reconcile();
+    });
   }
 
   /** Adds the cursor to the stream's readers, unless it would miss something or the edge must check its position. */
@@ -214,7 +238,8 @@ export class Feed {
     const counted = reactions && lead.uncounted > 0 ? String(lead.counted) : undefined;
     // Without the feature, each cursor that wants markers is refused when it leads, and the others continue.
     const markers = (features?.includes("people") ? active : [lead]).some((cursor) => cursor.options.markers) || undefined;
-    const params = { room: this.#room, ...lead.start(link.session!), thread: thread && lead.options.thread, presence, markers, reactions, counted };
+    const background = this.#background(link);
+    const params = { room: this.#room, ...lead.start(link.session!), thread: thread && lead.options.thread, presence, markers, reactions, counted, background };
 
     this.#busy = true;
     link.send<{ epoch: U64; next: U64; head?: U64; counted?: U64 }>("subscribe", params, (reply) => {
@@ -232,7 +257,7 @@ export class Feed {
         const summarized = reply.counted === undefined ? undefined : lead.counted;
         lead.onJoined({ thread, summarized });
         const readers = new Set(this.#active().filter((cursor) => cursor === lead));
-        this.#stream = { link, epoch, seq: lead.seq!, head: BigInt(head), thread, summarized, presence, markers, live: false, tracksPresence, readers };
+        this.#stream = { link, epoch, seq: lead.seq!, head: BigInt(head), thread, summarized, presence, markers, background, live: false, tracksPresence, readers };
         this.#busy = false;
       }
       this.#reconcile();

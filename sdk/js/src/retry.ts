@@ -1,3 +1,4 @@
+import { abortReason, throwIfAborted } from "./abort.js";
 import { isError, isTemporary, ServerError, type TigerChatError } from "./errors.js";
 import { KEYED, LATE_KEY, UNREPEATABLE } from "./generated/methods.js";
 
@@ -21,11 +22,11 @@ export function retryDelay(error: unknown, failures: number): number {
 /** Waits, and rejects at once when the signal is aborted. */
 export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   return new Promise((resolve, reject) => {
-    signal?.throwIfAborted();
+    throwIfAborted(signal);
     const end = (): void => {
       clearTimeout(timer);
       signal?.removeEventListener("abort", end);
-      if (signal?.aborted) reject(signal.reason as Error);
+      if (signal?.aborted) reject(abortReason(signal));
       else resolve();
     };
     const timer = setTimeout(end, ms);

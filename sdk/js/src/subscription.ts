@@ -82,6 +82,10 @@ export class RoomSubscription implements Subscription {
     this.fail();
   }
 
+  setBackground(background: boolean): void {
+    this.#feed.setBackground(this.#cursor, background);
+  }
+
   /** Ends the subscription. The loop first receives what is queued, and then the error if there is one. */
   fail(error?: TigerChatError): void {
     this.#end ??= { error };

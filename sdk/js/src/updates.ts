@@ -29,6 +29,8 @@ export interface SubscribeOptions {
   reactions?: "entries" | "counts";
   /** Report other members' read markers as they move. Without the feature "people", the subscription fails with `unsupported`. */
   markers?: boolean;
+  /** The user cannot see the room, so the subscription does not suppress their notifications. It has no effect without the feature "attention". */
+  background?: boolean;
   /** Closes the subscription. Before it has started, `subscribe` rejects with the signal's reason. */
   signal?: AbortSignal;
 }

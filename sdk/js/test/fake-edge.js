@@ -81,11 +81,12 @@ export function setUp(t, options) {
     return next;
   }
 
-  async function connect(session) {
+  async function connect(session, tenant = 1) {
     const next = await open();
     next.login = next.take("connect");
     const limits = { frame: 65536, body: 16384, inflight: 1024, questions: 16, rooms: 200 };
     await next.login.reply({ user: "ada", cluster: "c1", ping_ms: 25000, server_time: String(SERVER_TIME + now), limits, ...session });
+    if (client.state.status !== "connected" && next.commands[0]?.method === "whoami") await next.take("whoami").reply({ tenant });
     return next;
   }
 

@@ -8,9 +8,9 @@ const page = (head: number, seqs: number[], more?: object) => ({
   messages: seqs.map((seq) => ({ seq: String(seq), epoch: "1", kind: 1, author: "bob", body: `m${seq}` })), ...more,
 });
 
-async function opened(t: TestContext) {
+async function opened(t: TestContext, session?: object) {
   const edge = setUp(t);
-  const socket = await edge.connect();
+  const socket = await edge.connect(session);
   const timeline = edge.client.timeline("r");
   const stop = timeline.watch(() => {});
   await settle();
@@ -56,6 +56,7 @@ for (const [name, seq] of [["position_gone", "20"], ["position_retracted", "9"]]
     const { socket, connect, advance, texts } = await opened(t);
     await socket.cut();
     const next = await connect();
+    await next.take("history").reply(page(9, [9]));
     await next.take("subscribe").refuse(name, { seq });
     next.take("subscribe");
     await advance(250);
@@ -68,8 +69,6 @@ test("messages that expired while offline are dropped", async (t) => {
   const { socket, connect, texts } = await opened(t);
   await socket.cut();
   const next = await connect();
-  await next.take("subscribe").reply({ epoch: "1", next: "10" });
-  await next.push({ live: { seq: "9" } });
   await next.take("history").reply(page(9, [9], { first: "9" }));
   assert.deepEqual(texts(), ["m9"]);
 });
@@ -78,6 +77,57 @@ test("removing the last listener unsubscribes", async (t) => {
   const { socket, stop } = await opened(t);
   stop();
   assert.equal(socket.commands[0].method, "unsubscribe");
+});
+
+test("after a long gap, no view of the room replays it", async (t) => {
+  const { client, socket, connect, texts } = await opened(t);
+  client.typing("r").watch(() => {});
+  await socket.cut();
+  const next = await connect();
+  const subscribe = next.commands.splice(next.commands.findIndex(({ method }: { method: string }) => method === "subscribe"), 1)[0];
+  await subscribe.reply({ epoch: "1", next: "9001" });
+  await next.take("history").reply(page(9000, [9000]));
+  await next.take("history").reply(page(9000, [8999, 9000], { older: true }));
+  assert.deepEqual([subscribe.params.since, next.commands, texts()], [undefined, [], ["m8999", "m9000"]]);
+});
+
+test("a hidden page puts its timelines in the background, but not a raw subscription", async (t) => {
+  const document = Object.assign(new EventTarget(), { hidden: false });
+  Object.assign(globalThis, { document, addEventListener: () => {} });
+  t.after(() => Object.assign(globalThis, { document: undefined, addEventListener: undefined }));
+  const { client, socket } = await opened(t, { features: ["attention"] });
+
+  document.hidden = true;
+  document.dispatchEvent(new Event("visibilitychange"));
+  const hidden = socket.take("attention");
+  await hidden.reply();
+  await client.subscribe("r");
+  assert.deepEqual([hidden.params.background, socket.take("attention").params.background], [true, false]);
+});
+
+test("a change shows from its call until its entry, and a refused change is undone", async (t) => {
+  const { client, socket, timeline, texts } = await opened(t);
+  const refused = assert.rejects(client.edit("r", 8, "refused"));
+  void client.edit("r", 9, "edited");
+  await settle();
+  assert.deepEqual(texts(), ["refused", "edited"]);
+
+  await socket.take("edit").refuse("forbidden");
+  await refused;
+  await socket.take("edit").reply({ seq: "10", epoch: "1" });
+  assert.deepEqual(texts(), ["m8", "edited"]);
+  await socket.event(10, { kind: 3, parent: "9", body: "edited" });
+  assert.deepEqual(timeline.current.messages.map(({ changes }) => changes?.[0]?.status), ["failed", undefined]);
+});
+
+test("on an earlier server, reading a thread leaves the room unread", async (t) => {
+  const { client, socket } = await opened(t);
+  const thread = client.timeline("r", { thread: 8 });
+  thread.watch(() => {});
+  await settle();
+  await socket.take("history").reply(page(9, [9]));
+  await thread.markRead();
+  assert.deepEqual(socket.commands, []);
 });
 
 test("typing expires", async (t) => {

@@ -1,7 +1,9 @@
-import { type FileHandle, open, readFile, rename } from "node:fs/promises";
-import { dirname, resolve } from "node:path";
-import type { OutboxEntry, OutboxStore } from "../outbox/store.js";
+import { type FileHandle, readFile } from "node:fs/promises";
+import { resolve } from "node:path";
+import type { OutboxEntry, OutboxStore, RecordStore } from "../outbox/store.js";
+import { replaceFile } from "./durable.js";
 import { hasCode, lock } from "./file-lock.js";
+import { readRecords, writeRecord } from "./record-files.js";
 
 const HEADER = '{"tigerchat_outbox":1}';
 /** The file is rewritten when it has this many more lines than twice its entries. */
@@ -11,13 +13,23 @@ type Change = { add: OutboxEntry } | { id: string; key: string } | { remove: str
 
 /**
  * An outbox in a file, for one client at a time and one user. It is a log of JSON lines, readable by its owner only,
- * and synced before a message is first sent. `PATH.lock` exists while it is open.
+ * and synced before a message is first sent. `PATH.lock` exists while it is open. Failed entries and recent views are in the folder `PATH.records`.
  */
 export function fileStore(path: string): OutboxStore {
   return new FileStore(resolve(path));
 }
 
 class FileStore implements OutboxStore {
+  readonly clientRecords: RecordStore = {
+    load: () => readRecords(`${this.#path}.records`),
+    put: (key, json) => {
+      const written = this.#idle.then(() => writeRecord(`${this.#path}.records`, key, json));
+      this.#idle = written.catch(() => {});
+      // A later change must not join a batch that is written before this record.
+      this.#batch = undefined;
+      return written;
+    },
+  };
   readonly #path: string;
   #entries = new Map<string, OutboxEntry>();
   /** Absent when the next write must rewrite the file. */
@@ -40,13 +52,15 @@ class FileStore implements OutboxStore {
     });
     if (text !== "" && !text.startsWith(`${HEADER}\n`)) throw new Error(`${this.#path} is not an outbox file`);
     // What follows the last newline is from a write that a crash interrupted, and was never reported as stored.
-    for (const [index, line] of text.split("\n").slice(1, -1).entries()) {
+    const lines = text.split("\n").slice(1);
+    for (const [index, line] of lines.slice(0, -1).entries()) {
       try {
         apply(this.#entries, JSON.parse(line) as Change);
       } catch {
         throw new Error(`line ${index + 2} of ${this.#path} is damaged`);
       }
     }
+    this.#lines = lines.filter(Boolean).length;
     return [...this.#entries.values()].map((entry) => ({ ...entry }));
   }
 
@@ -65,17 +79,23 @@ class FileStore implements OutboxStore {
 
   async close(): Promise<void> {
     await this.#idle;
-    await this.#file?.close();
-    await this.#unlock?.();
-    this.#file = this.#unlock = undefined;
-    this.#entries = new Map();
+    try {
+      // The log still has the text of removed entries, which must not outlast a logout.
+      if (this.#lines > this.#entries.size) await this.#rewrite();
+    } finally {
+      await this.#file?.close();
+      await this.#unlock?.();
+      this.#file = this.#unlock = undefined;
+      this.#entries = new Map();
+      this.#lines = 0;
+    }
   }
 
   #commit(change: Change): Promise<void> {
     if (!this.#batch) {
       const changes: Change[] = [];
       const written = this.#idle.then(() => {
-        this.#batch = undefined;
+        if (this.#batch?.changes === changes) this.#batch = undefined;
         return this.#write(changes);
       });
       this.#batch = { changes, written };
@@ -105,18 +125,7 @@ class FileStore implements OutboxStore {
     const old = this.#file;
     this.#file = undefined;
     await old?.close();
-    const draft = `${this.#path}.new`;
-    const file = await open(draft, "w", 0o600);
-    try {
-      await file.appendFile(`${HEADER}\n${toLines([...this.#entries.values()].map((add) => ({ add })))}`);
-      await file.datasync();
-      await rename(draft, this.#path);
-      await syncFolder(dirname(this.#path));
-    } catch (error) {
-      await file.close();
-      throw error;
-    }
-    this.#file = file;
+    this.#file = await replaceFile(this.#path, `${HEADER}\n${toLines([...this.#entries.values()].map((add) => ({ add })))}`);
     this.#lines = this.#entries.size;
   }
 }
@@ -135,11 +144,4 @@ function apply(entries: Map<string, OutboxEntry>, change: Change): void {
     const entry = entries.get(change.id);
     if (entry) entry.key = change.key;
   }
-}
-
-async function syncFolder(path: string): Promise<void> {
-  // Windows cannot open a folder.
-  if (process.platform === "win32") return;
-  const folder = await open(path, "r");
-  await folder.sync().finally(() => folder.close());
 }

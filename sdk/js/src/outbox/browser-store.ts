@@ -1,4 +1,4 @@
-import type { OutboxEntry, OutboxStore } from "./store.js";
+import type { OutboxEntry, OutboxStore, RecordStore } from "./store.js";
 
 /** The number of removed entries whose keys are kept for tabs that still hold them. */
 const DONE_MAX = 10_000;
@@ -8,7 +8,7 @@ type Done = Pick<OutboxEntry, "id" | "key">;
 type Stored = OutboxEntry & { copied?: true };
 
 /**
- * An outbox in IndexedDB. Use one `name` for each user.
+ * A client's store in IndexedDB. Use one `name` for each user.
  *
  * Tabs may share it. A tab sends all that it finds when it connects, also what another tab is sending. That is safe, because a
  * transaction decides each entry's key, and the server commits a key once. No tab holds a lock, so a frozen one blocks nothing.
@@ -63,6 +63,8 @@ export function browserStore(name: string): OutboxStore {
     });
 
   return {
+    clientRecords: browserRecords(name, transact),
+
     load: () => reload(),
 
     reload,
@@ -104,6 +106,41 @@ export function browserStore(name: string): OutboxStore {
       const closing = database;
       database = undefined;
       (await closing)?.close();
+    },
+  };
+}
+
+type Transact = <T>(work: (pending: IDBObjectStore, done: IDBObjectStore, give: (value: T) => void) => void) => Promise<T>;
+
+/** The records are the rows of `done` whose keys are strings. A table of their own would need an upgrade, which a frozen tab can block. */
+function browserRecords(name: string, transact: Transact): RecordStore {
+  const openChannel = (): BroadcastChannel | undefined => globalThis.BroadcastChannel && new BroadcastChannel(`tigerchat-records:${name}`);
+  const self = Math.random();
+
+  return {
+    load: () =>
+      transact((_pending, done, give) => {
+        const records: Record<string, string> = {};
+        then(done.openCursor(IDBKeyRange.lowerBound("")), (cursor) => {
+          if (!cursor) return give(records);
+          records[cursor.key as string] = cursor.value as string;
+          cursor.continue();
+        });
+      }),
+
+    put: async (key, json) => {
+      await transact((_pending, done) => (json === undefined ? done.delete(key) : done.put(json, key)));
+      const channel = openChannel();
+      channel?.postMessage({ sender: self, key, json });
+      channel?.close();
+    },
+
+    watch: (listener) => {
+      const channel = openChannel();
+      channel?.addEventListener("message", ({ data }: MessageEvent<{ sender: number; key: string; json?: string }>) => {
+        if (data.sender !== self) listener(data.key, data.json);
+      });
+      return () => channel?.close();
     },
   };
 }

@@ -25,6 +25,8 @@ export interface Item {
   cancelling?: boolean;
   /** For a read marker: on this link it moves to the head. On a later one, that would include unseen messages. */
   toHeadOn?: Link;
+  /** The application has a promise for the outcome. */
+  awaited?: boolean;
   /** Absent for an entry of an earlier run. */
   settle?: (outcome: Committed | TigerChatError) => void;
 }

@@ -5,9 +5,12 @@ import type { Connection } from "../connection.js";
 import { guarded } from "../emitter.js";
 import { ClientError, type TigerChatError } from "../errors.js";
 import { makeKey } from "../keys.js";
-import type { Committed, Params, Result } from "../protocol.js";
+import { isForeign } from "../owner.js";
+import type { Committed, Params, Result, U64 } from "../protocol.js";
+import type { Storage } from "../storage.js";
+import { Failures } from "./failures.js";
 import { type Item, Lane, type LaneContext } from "./lane.js";
-import type { OutboxEntry, OutboxStore, WriteMethod } from "./store.js";
+import type { OutboxEntry, WriteMethod } from "./store.js";
 
 export type OutboxChange =
   /** The entry is in the store: it was just added, or was found there at the start. */
@@ -22,8 +25,16 @@ export interface OutboxWait {
   delayMs: number;
 }
 
-interface AddOptions extends Pick<Item, "toHeadOn"> {
+interface AddOptions extends Pick<Item, "toHeadOn" | "awaited"> {
   onQueued?: (entry: OutboxEntry) => void;
+  /** The failed entry that the new one retries. */
+  failed?: OutboxEntry;
+}
+
+/** Whether the command names an entry of its room. In another room of that name, it would name another entry. */
+function namesEntry(params: object): boolean {
+  const { seq, parent } = params as { seq?: unknown; parent?: unknown };
+  return Number(seq ?? parent) > 0;
 }
 
 /** Read markers have their own lane, so that they and messages never wait for each other. */
@@ -32,45 +43,55 @@ function laneOf({ method, params }: OutboxEntry): string {
 }
 
 export interface OutboxOptions {
-  store: OutboxStore;
+  storage: Storage;
   limit: number;
   pipeline: number;
   onChange(change: OutboxChange): void;
   onWait(wait: OutboxWait): void;
+  onFailures(): void;
+  onLoaded(): void;
+  /** The epoch of the room's stored view, which the user acts on before the first connection. */
+  storedEpoch(room: string): U64 | undefined;
 }
 
 export class Outbox {
+  readonly failures: Failures;
+  readonly #storage: Storage;
   readonly #connection: Connection;
   readonly #options: OutboxOptions;
   readonly #context: LaneContext;
   readonly #items = new Set<Item>();
   readonly #lanes = new Map<string, Lane>();
   readonly #loaded: Promise<void>;
-  /** The store's unfinished operations, which `close` waits for. */
-  readonly #writes = new Set<Promise<unknown>>();
+  /** The ids of the failed entries whose retries are being stored. */
+  readonly #retrying = new Set<string>();
   /** Entries that were accepted, and wait for the store to load. */
   #early = 0;
   #reloads = 0;
-  #user?: string;
   #onEmpty: (() => void)[] = [];
 
   constructor(connection: Connection, calls: Calls, options: OutboxOptions) {
     this.#connection = connection;
     this.#options = options;
+    this.#storage = options.storage;
+    this.failures = new Failures(options.storage, connection, () => options.onFailures());
+    options.storage.on("shared", () => this.#adoptFailures());
     this.#context = {
       connection, calls, pipeline: options.pipeline,
-      swapKey: ({ id, key }) => this.#write((store) => store.swapKey(id, key, makeKey(connection.now()))),
+      swapKey: ({ id, key }) => this.#storage.run((store) => store.swapKey(id, key, makeKey(connection.now()))),
       isHeld: () => this.#reloads > 0,
       onWait: ({ entry }, error, delayMs) => entry.method === "read" || options.onWait({ entry, error, delayMs }),
       finish: (item, outcome) => this.#finish(item, outcome),
     };
-    this.#loaded = this.#write((store) => store.load()).then((entries) => {
+    this.#loaded = this.#storage.open().then((entries) => {
       if (connection.state.status === "closed") return;
+      this.failures.update();
       for (const entry of entries) this.#adopt(entry);
+      options.onLoaded();
     });
     this.#loaded.catch((error: TigerChatError) => connection.close(error));
     connection.on("state", (state) => {
-      if (state.status === "connected") this.#onConnected(state.user);
+      if (state.status === "connected") this.#onConnected();
       if (state.status === "closed") this.#onClosed();
     });
   }
@@ -79,13 +100,15 @@ export class Outbox {
     return [...this.#items].filter((item) => item.stored && item.entry.method !== "read").map((item) => item.entry);
   }
 
-  async add<M extends WriteMethod>(method: M, params: Params<M>, { onQueued, toHeadOn }: AddOptions = {}): Promise<Result<M>> {
+  async add<M extends WriteMethod>(method: M, params: Params<M>, { onQueued, toHeadOn, awaited = true, failed }: AddOptions = {}): Promise<Result<M>> {
     if (typeof params.room !== "string") throw new ClientError("invalid_argument", "room must be a string");
     const { limit } = this.#options;
-    if (this.#items.size + this.#early >= limit) throw new ClientError("queue_full", `the outbox is full with ${limit} entries`);
+    // Failures without a promise are never dropped, so the limit bounds them.
+    const kept = awaited || failed ? 0 : this.failures.list.filter((failure) => !failure.awaited).length;
+    if (this.#items.size + this.#early + kept >= limit) throw new ClientError("queue_full", `the outbox is full with ${limit} entries`);
     checkConditions(method, params);
     const copy = snapshot(params);
-    const epoch = this.#connection.epochs.get(params.room);
+    const epoch = this.#epochFor(params, failed);
     this.#early++;
     try {
       // What an earlier run has left goes first.
@@ -95,24 +118,47 @@ export class Outbox {
     }
     if (this.#connection.state.status === "closed") throw this.#closedError();
     const key = method === "read" ? undefined : this.#connection.link && makeKey(this.#connection.now());
-    const entry = { id: key ?? makeKey(Date.now()), key, user: this.#user, epoch, method, params: copy } as OutboxEntry;
+    const { user, tenant } = this.#connection;
+    const entry = { id: key ?? makeKey(Date.now()), key, user, tenant: tenant ?? failed?.tenant, epoch, replaces: failed?.id, method, params: copy } as OutboxEntry;
     return new Promise((resolve, reject) => {
       const item = this.#enqueue(entry);
       item.toHeadOn = toHeadOn;
+      item.awaited = awaited;
       item.settle = (outcome) => (outcome instanceof Error ? reject(outcome) : resolve(outcome));
-      this.#write((store) => store.add(entry)).then(
+      this.#storage.run((store) => store.add(entry)).then(
         () => this.#onStored(item, onQueued),
         (error: TigerChatError) => this.#release(item, error),
       );
     });
   }
 
+  /** Adds an entry whose outcome nobody awaits, and resolves with its id when it is in the store. */
+  queue<M extends WriteMethod>(method: M, params: Params<M>, failed?: OutboxEntry): Promise<string> {
+    return new Promise((resolve, reject) => void this.add(method, params, { awaited: false, failed, onQueued: ({ id }) => resolve(id) }).catch(reject));
+  }
+
+  async retry(id: string): Promise<string | undefined> {
+    const entry = this.failures.find(id)?.entry;
+    if (!entry || this.#retrying.has(id)) return undefined;
+
+    const { method, params } = entry;
+    this.#retrying.add(id);
+    try {
+      return await this.queue(method, { ...params, expect_seq: undefined, epoch: namesEntry(params) ? params.epoch : undefined }, entry);
+    } finally {
+      this.#retrying.delete(id);
+    }
+  }
+
   async cancel(id: string): Promise<boolean> {
+    if (this.#connection.state.status === "closed" || this.#retrying.has(id)) return false;
+    if (this.failures.find(id)) return this.failures.remove(id).then(() => true);
+
     const item = [...this.#items].find(({ entry }) => entry.id === id);
     if (!item?.stored || item.attempts > 0 || item.cancelling) return false;
     item.cancelling = true;
     try {
-      if (!(await this.#write((store) => store.withdraw?.(id) ?? store.remove(id).then(() => true)))) return false;
+      if (!(await this.#storage.run((store) => store.withdraw?.(id) ?? store.remove(id).then(() => true)))) return false;
       this.#report(item, new ClientError("cancelled", "the entry was cancelled"));
       return true;
     } finally {
@@ -124,25 +170,22 @@ export class Outbox {
   /** Resolves when no entry is left. */
   async flush(): Promise<void> {
     await this.#loaded;
-    if (this.#options.store.reload) await this.#reload(false);
+    if (this.#storage.store.reload) await this.#reload(false);
     if (this.#items.size + this.#early > 0) await new Promise<void>((resolve) => this.#onEmpty.push(resolve));
     if (this.#connection.state.status === "closed") throw this.#closedError();
   }
 
-  async closeStore(): Promise<void> {
-    await Promise.allSettled(this.#writes);
-    await this.#options.store.close?.();
+  #epochFor(params: { room: string }, failed?: OutboxEntry): U64 | undefined {
+    const { epochs, login } = this.#connection;
+    if (!namesEntry(params)) return epochs.get(params.room);
+    return failed?.epoch ?? (login ? epochs.get(params.room) : this.#options.storedEpoch(params.room));
   }
 
-  async #write<T>(operation: (store: OutboxStore) => Promise<T>): Promise<T> {
-    let write;
-    try {
-      this.#writes.add((write = operation(this.#options.store)));
-      return await write;
-    } catch (cause) {
-      throw new ClientError("store_failed", "the outbox's store failed", cause);
-    } finally {
-      if (write) this.#writes.delete(write);
+  /** Stops sending what another tab has seen refused. An attempt in flight gets its own answer. */
+  #adoptFailures(): void {
+    for (const item of this.#items) {
+      const failure = this.failures.has(item.entry.id) && this.failures.find(item.entry.id);
+      if (failure && (!this.#connection.link || item.attempts === 0)) this.#report(item, failure.error);
     }
   }
 
@@ -155,7 +198,7 @@ export class Outbox {
       await this.#loaded;
       if (isClosed()) return;
       const before = ids();
-      const entries = await this.#write((store) => store.reload!(before));
+      const entries = await this.#storage.run((store) => store.reload!(before));
       if (isClosed()) return;
       const now = ids();
       for (const entry of entries) if (!before.has(entry.id) && !now.has(entry.id)) this.#adopt(entry);
@@ -173,17 +216,21 @@ export class Outbox {
 
   /** An entry of another run or tab may have been sent if it has a key. */
   #adopt(entry: OutboxEntry): void {
+    if (this.failures.has(entry.id)) return;
     this.#onStored(this.#enqueue(entry, entry.key === undefined ? 0 : 1));
   }
 
   /** Replaces the unsent markers that this one includes, so that reading offline does not fill the outbox. */
   #mergeMarkers(item: Item): void {
-    const marker = ({ entry }: Item): [number, string] => [Number((entry.params as Params<"read">).seq), String(entry.params.epoch ?? entry.epoch)];
-    const [seq, epoch] = marker(item);
+    const marker = ({ entry }: Item): { seq: number; scope: string } => {
+      const { seq, thread, epoch } = entry.params as Params<"read">;
+      return { seq: Number(seq), scope: `${epoch ?? entry.epoch} ${thread}` };
+    };
+    const { seq, scope } = marker(item);
     for (const old of this.#lanes.get(laneOf(item.entry))?.items ?? []) {
       if (old === item) return;
-      const [oldSeq, oldEpoch] = marker(old);
-      if (!(old.attempts === 0 && oldSeq <= seq && oldEpoch === epoch)) continue;
+      const older = marker(old);
+      if (!(old.attempts === 0 && older.seq <= seq && older.scope === scope)) continue;
       const { settle } = item;
       item.settle = (outcome) => {
         queueMicrotask(() => old.settle?.(outcome));
@@ -206,6 +253,7 @@ export class Outbox {
   #onStored(item: Item, onQueued?: (entry: OutboxEntry) => void): void {
     if (this.#isForeign(item)) return this.#release(item);
     item.stored = true;
+    if (item.entry.replaces && this.#items.has(item)) this.failures.forget(item.entry.replaces);
     if (onQueued) guarded(() => onQueued(item.entry));
     if (item.entry.method !== "read") this.#options.onChange({ type: "queued", entry: item.entry });
     else if (!this.#connection.link) this.#mergeMarkers(item);
@@ -213,28 +261,37 @@ export class Outbox {
   }
 
   #isForeign({ entry }: Item): boolean {
-    return entry.user !== undefined && this.#user !== undefined && entry.user !== this.#user;
+    return isForeign(entry, this.#connection);
   }
 
-  #onConnected(user: string): void {
-    this.#user = user;
+  #onConnected(): void {
     // After a failure, the other tabs' entries stay in the store for the next connection.
-    if (this.#options.store.reload) this.#reload(true).catch(() => {});
+    if (this.#storage.store.reload) this.#reload(true).catch(() => {});
     // The lanes must not send before all entries of other users are gone.
     for (const item of this.#items) item.stored &&= !this.#isForeign(item);
     for (const item of this.#items) if (this.#isForeign(item)) this.#release(item);
+    this.failures.update();
     for (const lane of this.#lanes.values()) lane.pump();
   }
 
   #finish(item: Item, outcome: Committed | TigerChatError): void {
     if (!this.#items.has(item)) return;
-    this.#remove(item);
+
+    if (outcome instanceof Error && item.entry.method !== "read") {
+      // The listeners of failures must not find the entry among the pending ones.
+      item.stored = false;
+      this.failures.add(item.entry, outcome, item.awaited ?? false);
+    } else {
+      // Another tab's attempt may have been refused.
+      this.failures.forget(item.entry.id);
+      this.#remove(item);
+    }
     this.#report(item, outcome);
   }
 
   #remove({ entry }: Item): void {
     // If this fails, the next run sends the entry again, and its key makes that harmless.
-    this.#write((store) => store.remove(entry.id)).catch(() => {});
+    this.#storage.run((store) => store.remove(entry.id)).catch(() => {});
   }
 
   #report(item: Item, outcome: Committed | TigerChatError): void {

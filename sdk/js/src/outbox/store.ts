@@ -8,15 +8,27 @@ export type OutboxEntry = {
   id: string;
   /** The key of the committed event. It is absent until the client knows the server's time. */
   key?: string;
-  /** The author, if the client had connected by then. No client of another user sends the entry. */
+  /** The author and their tenant, if the client knew them by then. No client of another user or tenant sends the entry. */
   user?: string;
+  tenant?: number;
+  /** The id of the failed entry that this one retries. */
+  replaces?: string;
   /** The room's epoch, if it was known at the time of the call. Unlike `params.epoch`, it is left out for a server that cannot check it. */
   epoch?: U64;
 } & { [M in WriteMethod]: { method: M; params: Params<M> } }[WriteMethod];
 
+/** Texts of JSON by key. Neither has a line break. */
+export interface RecordStore {
+  load(): Promise<Record<string, string>>;
+  /** Resolves when the record is durable or, without `json`, removed. */
+  put(key: string, json: string | undefined): Promise<void>;
+  /** For a store that clients share: reports each `put` of another client. Returns a function that stops that. */
+  watch?(listener: (key: string, json: string | undefined) => void): () => void;
+}
+
 /** Keeps the outbox across restarts. Operations must take effect in the order of their calls. */
 export interface OutboxStore {
-  /** The entries, oldest first. Called once, before any other method. */
+  /** The entries, oldest first. It opens the store: at the start, and after `close` for a logout. */
   load(): Promise<OutboxEntry[]>;
   /** Resolves when the entry is durable. */
   add(entry: OutboxEntry): Promise<void>;
@@ -30,6 +42,8 @@ export interface OutboxStore {
   reload?(known: ReadonlySet<string>): Promise<OutboxEntry[]>;
   /** For a store that clients share: atomically removes the entry unless another client may have sent it, and returns whether it did. */
   withdraw?(id: string): Promise<boolean>;
+  /** Keeps failed entries and recent views. Without it, they end with the client. */
+  readonly clientRecords?: RecordStore;
   close?(): Promise<void>;
 }
 

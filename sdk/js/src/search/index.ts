@@ -1,4 +1,5 @@
 // Search, which is a request over HTTP to the edge of a client's connection.
+import { childController, throwIfAborted } from "../abort.js";
 import type { Client } from "../client.js";
 import { ClientError, isError, refusal, ServerError, TigerChatError, type WireError } from "../errors.js";
 import type { Json, U64 } from "../protocol.js";
@@ -54,7 +55,7 @@ export async function search(client: Client, query: SearchQuery, { signal }: { s
     // A call waits for a connection, and fails if the client is closed.
     while (client.state.status !== "connected") await client.call("ping", {}, { signal });
     const outcome = await post(client, client.state.edge, body, signal);
-    signal?.throwIfAborted();
+    throwIfAborted(signal);
     if (!(outcome instanceof TigerChatError)) return outcome;
     const isTemporary = outcome instanceof ServerError ? outcome.temporary : true;
     if (attempt >= (isError(outcome, "token_expired") ? RENEWAL_ATTEMPTS_MAX : isTemporary ? ATTEMPTS_MAX : 1)) throw outcome;
@@ -65,10 +66,11 @@ export async function search(client: Client, query: SearchQuery, { signal }: { s
 async function post(client: Client, edge: string, body: string, signal?: AbortSignal): Promise<SearchPage | TigerChatError> {
   const { token, as } = client.login!;
   const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json", ...(as && { "TigerChat-As": encodeURIComponent(as) }) };
-  const limit = AbortSignal.timeout(DEADLINE_MS / ATTEMPTS_MAX);
+  const limit = childController(signal);
+  const timer = setTimeout(() => limit.abort(), DEADLINE_MS / ATTEMPTS_MAX);
   try {
     const url = edge.replace(/^ws(.*)ws$/, "http$1search");
-    const response = await fetch(url, { method: "POST", headers, body, redirect: "error", signal: signal ? AbortSignal.any([signal, limit]) : limit });
+    const response = await fetch(url, { method: "POST", headers, body, redirect: "error", signal: limit.signal });
     const reply = (await response.json().catch(() => undefined)) as (SearchPage & { error?: WireError }) | undefined;
     if (response.ok && Array.isArray(reply?.hits)) return reply;
     if (reply?.error?.code) return new ServerError(reply.error);
@@ -77,5 +79,8 @@ async function post(client: Client, edge: string, body: string, signal?: AbortSi
   } catch (cause) {
     // The error for a header that cannot be sent would quote the token.
     return new ClientError("transfer_failed", "the search failed: the edge does not answer", String(cause).includes(token) ? undefined : cause);
+  } finally {
+    clearTimeout(timer);
+    limit.abort();
   }
 }

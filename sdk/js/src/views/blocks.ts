@@ -1,3 +1,4 @@
+import { throwIfAborted } from "../abort.js";
 import { View } from "./view.js";
 
 /** The users whom this user has blocked. */
@@ -15,8 +16,21 @@ export class BlockList extends View<{ users: ReadonlySet<string> }> {
 
   protected override listen(): (() => void)[] {
     const invalidate = (): boolean => (this.#stale = true);
-    // Timelines wait for a list that is loading, so one that has missed pushes must not stay ready.
-    return [this.client.on("state", invalidate), this.client.on("blocks_changed", invalidate), () => this.setStatus({ status: "loading" })];
+    const restore = (): void => {
+      if (!this.mayShowCopy) return;
+      // A timeline's copy needs the blocks too. The list stays loading, so that a first page waits for the current blocks.
+      this.#users = new Set(this.client.recent.get("blocks"));
+      this.changed();
+    };
+
+    restore();
+    return [
+      this.client.on("state", invalidate),
+      this.client.on("blocks_changed", invalidate),
+      this.client.recent.on("change", restore),
+      // Timelines wait for a list that is loading, so one that has missed pushes must not stay ready.
+      () => this.setStatus({ status: "loading" }),
+    ];
   }
 
   protected async follow(signal: AbortSignal): Promise<void> {
@@ -29,8 +43,9 @@ export class BlockList extends View<{ users: ReadonlySet<string> }> {
         users.push(...page.users);
         more = page.more;
       }
-      signal.throwIfAborted();
+      throwIfAborted(signal);
       this.#users = new Set(users);
+      this.client.recent.put("blocks", users);
       this.ready();
       this.caughtUp();
       if (!this.#stale) await this.pause(signal, undefined, (wake) => this.client.on("blocks_changed", wake));

@@ -1,10 +1,10 @@
 // The user's most recently active rooms, from listings and pushes. It does no IO.
-import type { InboxRoom, Result, RoomChange } from "../protocol.js";
+import type { InboxRoom, InboxState, Result, RoomChange } from "../protocol.js";
 
 export interface InboxValue {
   /** The most recently active first. */
   rooms: readonly InboxRoom[];
-  /** The sums over all rooms that are neither hidden nor silenced, also those that are not loaded. */
+  /** The sums over all rooms that are not hidden, as far as they notify. They include the rooms that are not loaded. */
   unread: number;
   mentions: number;
   hasMore: boolean;
@@ -13,15 +13,24 @@ export interface InboxValue {
 type Count = "unread" | "mentions";
 
 function share(item: InboxRoom | undefined, count: Count): number {
-  return item?.silenced ? 0 : (item?.[count] ?? 0);
+  return item?.silenced || (item?.notify === "mentions" && count === "unread") ? 0 : (item?.[count] ?? 0);
+}
+
+/** Replaces the user's state in a room with that of a push, which omits the fields that do not apply. */
+export function withState<Room>(room: Room, state: InboxState): Room {
+  return { ...room, mentions: undefined, first_mention: undefined, notify: undefined, silenced: undefined, hidden: undefined, ...state };
 }
 
 export class InboxList {
-  value: InboxValue = { rooms: [], unread: 0, mentions: 0, hasMore: false };
+  value: InboxValue;
   /** Another listing is needed. */
   stale = true;
   /** The pushes that arrived during the listing in flight. They may be newer than it. */
   #pushes?: Map<string, RoomChange>;
+
+  constructor(value: InboxValue = { rooms: [], unread: 0, mentions: 0, hasMore: false }) {
+    this.value = value;
+  }
 
   beginListing(): void {
     this.stale = false;
@@ -56,7 +65,7 @@ export class InboxList {
     const isMarker = old && !change.removed && change.head === old.head && Number(change.read) > Number(old.read);
     if (!isMarker || this.#pushes) this.stale = true;
     if (!old) return;
-    const next = change.removed ? [] : [{ ...old, mentions: undefined, silenced: undefined, ...change }];
+    const next = change.removed ? [] : [withState(old, change)];
     const total = (count: Count): number => Math.max(0, this.value[count] - share(old, count) + share(next[0], count));
     this.value = { rooms: rooms.flatMap((item) => (item === old ? next : item)), unread: total("unread"), mentions: total("mentions"), hasMore };
   }

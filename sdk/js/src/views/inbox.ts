@@ -1,4 +1,5 @@
 // The IO of an inbox: it lists the rooms again after a reconnect, and after pushes that leave something unknown.
+import { throwIfAborted } from "../abort.js";
 import type { Client } from "../client.js";
 import type { InboxRoom, Result } from "../protocol.js";
 import { InboxList, type InboxValue } from "./inbox-state.js";
@@ -49,12 +50,15 @@ export class Inbox extends View<InboxValue> {
 
   protected override clear(): void {
     this.#list = new InboxList();
+    if (!this.#hidden) this.client.recent.drop("inbox");
     this.#settle();
   }
 
   protected override listen(): (() => void)[] {
     this.#loads = [];
+    this.#restore();
     return [
+      this.client.recent.on("change", () => this.#restore()),
       () => {
         this.#settle();
         this.#loads = undefined;
@@ -65,6 +69,7 @@ export class Inbox extends View<InboxValue> {
         // A push does not have the state of a hidden room.
         if (this.#hidden) this.#list.stale = true;
         else this.#list.apply(change);
+        this.#keepCopy();
         this.changed();
         this.#wake?.();
       }),
@@ -79,10 +84,13 @@ export class Inbox extends View<InboxValue> {
         if (!signal.aborted) this.#settle(error);
         throw error;
       });
-      if (this.current.status !== "ready") await this.waitForBlocks(signal);
-      signal.throwIfAborted();
+      if (this.current.status !== "ready" || this.current.cached) await this.waitForBlocks(signal);
+      throwIfAborted(signal);
+      const before = this.#list.value.rooms;
       this.#list.endListing(pages, size);
       this.ready();
+      this.#dropLostRooms(before);
+      this.#keepCopy();
       this.caughtUp();
       if (size === this.#size) this.#settle();
       await this.pause(signal, PAUSE_MS * pages.length);
@@ -90,6 +98,32 @@ export class Inbox extends View<InboxValue> {
         await this.pause(signal, undefined, (wake) => void (this.#wake = wake));
       }
     }
+  }
+
+  /** Shows the client's copy until the first listing has arrived. */
+  #restore(): void {
+    if (this.#hidden || !this.mayShowCopy) return;
+    const copy = this.client.recent.get("inbox");
+    this.#list.value = this.#firstPage(new InboxList(copy).value);
+    this.showsCopy(copy !== undefined);
+  }
+
+  #keepCopy(): void {
+    const { status, cached } = this.current;
+    if (!this.#hidden && status === "ready" && !cached) this.client.recent.put("inbox", this.#firstPage(this.#list.value));
+  }
+
+  #firstPage(value: InboxValue): InboxValue {
+    return { ...value, rooms: value.rooms.slice(0, this.#pageSize), hasMore: value.hasMore || value.rooms.length > this.#pageSize };
+  }
+
+  /** No push reports a room that the user lost while offline. It is missing from the times that the listing covers. */
+  #dropLostRooms(before: readonly InboxRoom[]): void {
+    if (this.#hidden) return;
+    const { rooms, hasMore } = this.#list.value;
+    const listed = new Set(rooms.map(({ room }) => room));
+    const oldest = hasMore ? Number(rooms.at(-1)?.time) : -1;
+    for (const { room, time } of before) if (!listed.has(room) && Number(time) > oldest) this.client.recent.dropRoom(room);
   }
 
   #settle(error?: Error): void {

@@ -1,16 +1,9 @@
-import type { Client } from "../client.js";
 import type { Presence } from "../presence.js";
 import { View } from "./view.js";
 
 /** The users who are subscribed to a room. A large room has only a count. */
 export class PresenceView extends View<Presence> {
-  readonly #room: string;
   #presence: Presence = { count: 0, users: [] };
-
-  constructor(client: Client, room: string) {
-    super(client, room);
-    this.#room = room;
-  }
 
   protected value(): Presence {
     return this.#presence;
@@ -21,7 +14,7 @@ export class PresenceView extends View<Presence> {
   }
 
   protected async follow(signal: AbortSignal): Promise<void> {
-    for await (const update of await this.client.subscribe(this.#room, { presence: "counts", reactions: "counts", signal })) {
+    for await (const update of this.updates(signal, { presence: "counts", reactions: "counts" })) {
       if (update.type !== "presence") continue;
       this.#presence = { count: update.count, users: update.users };
       this.ready();

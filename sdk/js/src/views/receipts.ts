@@ -1,3 +1,4 @@
+import { throwIfAborted } from "../abort.js";
 import type { Client } from "../client.js";
 import { Kind, type Result, type U64 } from "../protocol.js";
 import { View } from "./view.js";
@@ -28,7 +29,7 @@ export class ReadReceipts extends View<ReadReceiptsValue> {
   protected async follow(signal: AbortSignal): Promise<void> {
     const markers = await this.hasPeople(signal);
     let listedAt = 0;
-    for await (const update of await this.client.subscribe(this.#room, { markers, signal })) {
+    for await (const update of this.updates(signal, { markers })) {
       if (update.type === "marker" && Number(update.seq) > Number(this.#markers.get(update.user))) {
         this.#markers.set(update.user, update.seq);
         this.changed();
@@ -48,7 +49,7 @@ export class ReadReceipts extends View<ReadReceiptsValue> {
       // A push has no op that would raise the floor, so a local read could be older than it.
       pages.push(await this.client.call("members", { room: this.#room, after, limit: 1000, consistency: "linearizable" }, { signal }));
     } while (pages.at(-1)!.more);
-    signal.throwIfAborted();
+    throwIfAborted(signal);
     this.clear();
     for (const { user, role, read = "0" } of pages.flatMap((page) => page.members)) {
       if (user !== this.client.user && role !== "none" && role !== "banned") this.#markers.set(user, read);

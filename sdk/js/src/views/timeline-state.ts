@@ -5,14 +5,20 @@
 // not that of their `seq`. Other users' reactions may be missing until their totals arrive.
 import { erasedSeq } from "../cursor.js";
 import type { TigerChatError } from "../errors.js";
+import { type FailedEntry, isCancellation } from "../outbox/failures.js";
 import type { OutboxChange } from "../outbox/outbox.js";
 import type { OutboxEntry } from "../outbox/store.js";
-import { type Committed, type HistoryPage, Kind, type MessageTotals, type RoomEvent, type U64 } from "../protocol.js";
-import { countOwn, findReaction, type Message, toMessage, withBody, withReaction, withTotals } from "./message.js";
+import { type Feature, type HistoryPage, Kind, type MessageTotals, type RoomEvent, type U64 } from "../protocol.js";
+import type { Unconfirmed } from "./changes.js";
+import { asErased, countOwn, findReaction, isListed, type Message, type Selection, toMessage, withBody, withReaction, withTotals } from "./message.js";
+import { parentOf, UnconfirmedList } from "./unconfirmed.js";
 
 /** History lists this many of a message's reactions. With a full list, the counts of others are unknown. */
 const REACTIONS_LISTED = 32;
-const FAILED_MAX = 100;
+/** The server counts unread replies among this many of a thread's newest. */
+const REPLIES_COUNTED = 100;
+/** Up to this many reactions, leaving out those of blocked users is worth a read for each change. */
+const REACTIONS_EXACT = 100;
 
 export type Side = "older" | "newer";
 
@@ -25,25 +31,48 @@ interface Row {
   message: Message;
 }
 
+/** The newest part of a window. It is plain JSON, and stores keep it. */
+export interface WindowCopy {
+  epoch: U64;
+  older: boolean;
+  newer: boolean;
+  rows: Pick<Row, "key" | "message">[];
+}
+
 export class TimelineState {
   readonly more = { older: false, newer: false };
   epoch?: U64;
-  readonly #thread: U64 | undefined;
+  user = "";
+  /** Only a member has unread replies. It is absent until a reply needs it. */
+  isMember?: boolean;
+  features: readonly Feature[] = [];
+  readonly #selection: Selection;
   readonly #limit: number;
-  readonly #unconfirmed = new Map<string, { entry: OutboxEntry; message: Message; result?: Committed }>();
+  readonly #unconfirmed = new UnconfirmedList();
   #rows: Row[] = [];
-  #user = "";
   #blocked: ReadonlySet<string> = new Set();
   /** No message up to this entry remains to be appended. */
   #head = 0;
+  /** Every row includes the user's changes up to this entry. */
+  #applied = 0;
 
-  constructor(limit: number, thread?: U64) {
+  constructor(limit: number, selection: Selection) {
     this.#limit = limit;
-    this.#thread = thread;
+    this.#selection = selection;
   }
 
   get messages(): Message[] {
-    return [...this.#rows, ...this.#unconfirmed.values()].map((item) => item.message);
+    return this.#unconfirmed.show(this.#rows.map((row) => row.message), this.epoch, this.user);
+  }
+
+  /** The `seq` in the middle of a window that does not reach the newest message. */
+  get middle(): U64 | undefined {
+    return this.more.newer ? this.#rows[this.#rows.length >> 1]?.message.seq : undefined;
+  }
+
+  /** The marker of a user who has read the window. The room's count includes replies, so the marker passes those that are left out. */
+  get readSeq(): number {
+    return this.#selection.replies || this.more.newer ? this.highestSeq : Math.max(this.highestSeq, this.#head);
   }
 
   /** Zero if the window is empty. */
@@ -60,38 +89,60 @@ export class TimelineState {
     return this.#find(seq) !== undefined;
   }
 
-  setUser(author: string): void {
-    if (author === this.#user) return;
-    this.#user = author;
-    for (const [id, item] of this.#unconfirmed) {
-      if ((item.entry.user ?? author) === author) item.message = { ...item.message, author };
-      else this.#unconfirmed.delete(id);
-    }
+  countsAsUnread({ kind, author, erased }: RoomEvent): boolean {
+    return kind === Kind.message && author !== this.user && !erased;
   }
 
-  setBlocked(users: ReadonlySet<string>): void {
+  /** Returns whether they are other users than before. */
+  setBlocked(users: ReadonlySet<string>): boolean {
+    const hasChanged = users.size !== this.#blocked.size || [...users].some((user) => !this.#blocked.has(user));
     this.#blocked = users;
     for (const row of this.#rows) {
       const blocked = users.has(row.message.author);
       if (blocked !== row.message.blocked) row.message = { ...row.message, blocked };
     }
+    return hasChanged;
   }
 
   clear(): void {
     this.#rows = [];
-    this.#head = 0;
+    this.#head = this.#applied = 0;
     this.epoch = undefined;
     this.more.older = this.more.newer = false;
-    for (const [id, { result }] of this.#unconfirmed) if (result) this.#unconfirmed.delete(id);
+    this.#unconfirmed.removeIf(({ result }) => result);
   }
 
-  /** Starts again from the newest page. */
+  copy(size: number): WindowCopy {
+    const rows = this.#rows.slice(-size).map(({ key, message }) => ({ key, message }));
+    return { epoch: this.epoch!, older: this.more.older || this.#rows.length > size, newer: this.more.newer, rows };
+  }
+
+  /** Shows a copy. No entry may be applied before the next `reset`. */
+  restore({ epoch, older, newer, rows }: WindowCopy): void {
+    this.epoch = epoch;
+    this.more.older = older;
+    this.more.newer = newer;
+    this.#rows = rows.map(({ key, message }) => ({ seq: Number(message.seq), asOf: 0, ownMax: Infinity, key, message }));
+    this.#trim("older");
+    this.setBlocked(this.#blocked);
+    this.#unconfirmed.removeIf(({ entry }) => this.#isCommitted(entry));
+  }
+
+  /** Starts again from this page. A message that the window had keeps its id. */
   reset(page: HistoryPage): void {
+    const before = new Map(this.#rows.map((row) => [row.seq, row]));
     this.epoch = page.epoch;
     this.#rows = [];
     this.#head = 0;
+    this.#applied = Number(page.head);
+    this.isMember = undefined;
     this.more.older = page.older;
-    this.extend("newer", { ...page, newer: false });
+    this.extend("newer", page);
+
+    for (const row of this.#rows) {
+      const old = before.get(row.seq);
+      if (old && old.key === row.key) row.message.id = old.message.id;
+    }
   }
 
   /** Adds a page that adjoins the window. Beyond the limit, messages leave at the other end. */
@@ -99,7 +150,8 @@ export class TimelineState {
     const rows = page.messages.map((event) => this.#toRow(event, page.head));
     this.#rows = side === "older" ? [...rows, ...this.#rows] : [...this.#rows, ...rows];
     this.more[side] = page[side];
-    if (side === "newer" && !page.newer) this.#advance(Number(page.head));
+    if (side === "newer" && !page.newer) this.#head = Math.max(this.#head, Number(page.head));
+    this.#dropConfirmed();
     this.expire(page.first);
     this.#trim(side === "older" ? "newer" : "older");
   }
@@ -125,20 +177,22 @@ export class TimelineState {
   apply(event: RoomEvent): U64 | undefined {
     const seq = Number(event.seq);
     // A page that reaches the head lacks the late messages that belong before it.
-    if (event.kind === Kind.message && (seq > this.#head || event.origin) && this.#includes(event.parent)) this.#insert(event);
-    this.#advance(seq);
+    if ((seq > this.#head || event.origin) && isListed(this.#selection, event)) this.#insert(event);
+    this.applied(seq);
+
     const erased = erasedSeq(event);
-    const row = this.#find(erased ?? event.parent);
-    if (!row) return erased && this.#rows.some((row) => row.seq <= Number(erased)) ? erased : undefined;
-    if (event.kind === Kind.reaction && event.author === this.#user) row.ownMax++;
-    if (seq <= row.asOf) return;
-    const { message } = row;
-    if (erased) row.message = { ...message, ...withBody(undefined), erased: true, edited: undefined, reactions: [] };
-    else if (event.kind === Kind.message) row.message = { ...message, replies: Number(event.thread_seq) };
-    else if (message.erased || event.origin?.superseded) return;
-    else if (event.erased || (event.kind === Kind.reaction && message.reactions.length >= REACTIONS_LISTED)) return message.seq;
-    else if (event.kind === Kind.edit) row.message = { ...message, ...withBody(event.body), edited: { seq: event.seq, time: event.time } };
-    else if (event.kind === Kind.reaction) row.message = { ...message, reactions: withReaction(message.reactions, event, this.#user) };
+    if (erased) return this.#erase(erased);
+    const row = this.#find(event.parent);
+    if (row && event.kind === Kind.reaction && event.author === this.user) row.ownMax++;
+    if (!row || seq <= row.asOf) return;
+    return event.kind === Kind.message ? this.#countReply(row, event) : this.#change(row, event);
+  }
+
+  /** The subscription has passed this entry. */
+  applied(seq: number): void {
+    this.#head = Math.max(this.#head, seq);
+    this.#applied = Math.max(this.#applied, seq);
+    this.#dropConfirmed();
   }
 
   /** Replaces a message's counts. Returns the message if it must be read again. */
@@ -148,7 +202,10 @@ export class TimelineState {
 
     const { reactions } = row.message;
     const mayHideOwn = reactions.length >= REACTIONS_LISTED && countOwn(reactions) < row.ownMax;
-    if (mayHideOwn && !totals.reactions.every(({ emoji }) => findReaction(reactions, emoji))) return totals.seq;
+    // Totals count all users, so a new emoji may be the text of a blocked user.
+    const mayBeBlocked = this.#blocked.size > 0 && this.features.includes("accounts");
+    if (mayBeBlocked && totals.reactions.reduce((sum, { count }) => sum + count, 0) <= REACTIONS_EXACT) return totals.seq;
+    if ((mayHideOwn || mayBeBlocked) && !totals.reactions.every(({ emoji }) => findReaction(reactions, emoji))) return totals.seq;
     row.message = { ...row.message, reactions: withTotals(reactions, totals) };
   }
 
@@ -157,60 +214,79 @@ export class TimelineState {
     return this.#rows.reduce((lowest, row) => (row.seq > seq ? Math.min(lowest, row.seq) : lowest), Infinity);
   }
 
-  /** Replaces the pending messages with those of the room's outbox. */
-  setPending(entries: OutboxEntry[]): void {
-    for (const [id, { message }] of this.#unconfirmed) if (message.status !== "failed") this.#unconfirmed.delete(id);
-    for (const entry of entries) this.onOutbox({ type: "queued", entry });
+  /** Replaces the unacknowledged entries with those that the client has for the room. */
+  setOutbox(pending: OutboxEntry[], failed: FailedEntry[]): void {
+    const ids = new Set([...pending, ...failed.map(({ entry }) => entry)].map(({ id }) => id));
+    this.#unconfirmed.removeIf(({ entry, result }) => !result && !ids.has(entry.id));
+    for (const { entry, error } of failed) this.#show({ entry, status: "failed", error });
+    for (const entry of pending) this.#show({ entry, status: "pending" });
   }
 
+  /** A refusal arrives through `setOutbox`. */
   onOutbox(change: OutboxChange | { type: "waiting"; entry: OutboxEntry; error: TigerChatError }): void {
-    if (change.type === "queued") return this.#onQueued(change.entry);
-    const item = this.#unconfirmed.get(change.entry.id);
-    if (!item) return;
-    if (change.type === "sent") {
-      item.result = change.result;
-      item.message = { ...item.message, status: "sent", seq: change.result.seq, time: change.result.time, error: undefined };
-      return this.#advance(this.#head);
-    }
-    item.message = { ...item.message, status: change.type === "failed" ? "failed" : "pending", error: change.error };
-    const failed = [...this.#unconfirmed.values()].filter(({ message }) => message.status === "failed");
-    if (failed.length > FAILED_MAX) this.discard(failed[0]!.entry.id);
+    const { type, entry } = change;
+    if (type === "queued") return this.#show({ entry, status: "pending" });
+    if (!this.#unconfirmed.get(entry.id)) return;
+
+    if (type === "sent") this.#unconfirmed.set({ entry, status: "pending", result: change.result });
+    else if (type === "waiting") this.#unconfirmed.set({ entry, status: "pending", error: change.error });
+    else if (isCancellation(change.error)) this.#unconfirmed.removeIf((item) => item.entry.id === entry.id);
+    this.#dropConfirmed();
   }
 
-  /** Removes a failed message, and returns its entry. */
-  discard(id: string): OutboxEntry | undefined {
-    const item = this.#unconfirmed.get(id);
-    return item?.message.status === "failed" && this.#unconfirmed.delete(id) ? item.entry : undefined;
+  #show(item: Unconfirmed): void {
+    const { entry } = item;
+    if (this.#unconfirmed.get(entry.id)?.status === item.status || this.#isCommitted(entry)) return;
+    if (entry.method !== "publish" || isListed(this.#selection, { kind: Kind.message, parent: parentOf(entry) })) this.#unconfirmed.set(item);
   }
 
-  #onQueued(entry: OutboxEntry): void {
-    if (entry.method !== "publish") return;
-    const { id, key, user: author = this.#user, params } = entry;
-    const parent = Number(params.parent) ? String(params.parent) : undefined;
-    // An entry of an earlier run or another tab may be committed already.
-    if (!this.#includes(parent) || (key && this.#rows.some((row) => row.key === key && row.message.author === author))) return;
-    const message: Message = { id, status: "pending", author, ...withBody(params.body), erased: false, blocked: false, reactions: [], replies: 0, parent };
-    this.#unconfirmed.set(id, { entry, message });
+  /** An entry of an earlier run or another tab may be committed already. */
+  #isCommitted({ key, user = this.user }: OutboxEntry): boolean {
+    return key !== undefined && this.#rows.some((row) => row.key === key && row.message.author === user);
   }
 
-  #includes(parent: U64 | undefined): boolean {
-    return this.#thread === undefined || parent === this.#thread;
-  }
-
-  /** An acknowledged message stays until its entry has arrived, so that it never disappears in between. */
-  #advance(seq: number): void {
-    this.#head = Math.max(this.#head, seq);
+  /** An acknowledged message or change stays until its entry has arrived, so that it never disappears in between. */
+  #dropConfirmed(): void {
     if (this.epoch === undefined) return;
-    for (const [id, { result }] of this.#unconfirmed) {
-      if (result && (result.epoch !== this.epoch || Number(result.seq) <= this.#head)) this.#unconfirmed.delete(id);
-    }
+    this.#unconfirmed.removeIf(({ entry, result }) => {
+      const reached = entry.method === "publish" ? this.#head : this.#applied;
+      return result && (result.epoch !== this.epoch || Number(result.seq) <= reached);
+    });
+  }
+
+  #erase(seq: U64): U64 | undefined {
+    const row = this.#find(seq);
+    if (!row) return this.#rows.some((row) => row.seq <= Number(seq)) ? seq : undefined;
+
+    if (!row.message.erased) row.message = asErased(row.message);
+    // The parent no longer counts this reply.
+    return this.#find(row.message.parent)?.message.seq;
+  }
+
+  #countReply(row: Row, event: RoomEvent): U64 | undefined {
+    const { replies, unreadReplies = 0, seq } = row.message;
+    const isUnread = this.isMember && this.countsAsUnread(event);
+    row.message = { ...row.message, replies: replies + 1, ...(isUnread && { unreadReplies: Math.min(unreadReplies + 1, REPLIES_COUNTED) }) };
+    // The user's own reply may push an unread one out of those that are counted.
+    return replies >= REPLIES_COUNTED && unreadReplies > 0 && !isUnread ? seq : undefined;
+  }
+
+  #change(row: Row, event: RoomEvent): U64 | undefined {
+    const { message } = row;
+    const isReaction = event.kind === Kind.reaction;
+    // An earlier server's pages count the reactions of blocked users, so its entries must count too.
+    const isBlocked = isReaction && this.#blocked.has(event.author) && this.features.includes("accounts");
+    if (message.erased || event.origin?.superseded || isBlocked) return;
+    if (event.erased || (isReaction && message.reactions.length >= REACTIONS_LISTED)) return message.seq;
+
+    if (event.kind === Kind.edit) row.message = { ...message, ...withBody(event.body), edited: { seq: event.seq, time: event.time }, mentioned: event.mentioned || undefined };
+    if (isReaction) row.message = { ...message, reactions: withReaction(message.reactions, event.body as { emoji: string }, event.author === this.user) };
   }
 
   /** The row takes the place of the unconfirmed message with the same key. */
   #toRow(event: RoomEvent, asOf: U64): Row {
-    const own = event.author === this.#user ? [...this.#unconfirmed.values()].find(({ entry }) => entry.key === event.key) : undefined;
+    const [own] = event.author === this.user ? this.#unconfirmed.removeIf(({ entry }) => entry.key === event.key) : [];
     const id = own?.entry.id ?? `${event.epoch}:${event.seq}`;
-    this.#unconfirmed.delete(id);
 
     const message = toMessage(id, event, this.#blocked);
     const ownMax = message.reactions.length < REACTIONS_LISTED ? countOwn(message.reactions) : Infinity;

@@ -1,14 +1,23 @@
 // The IO of a timeline: pages, a subscription and the outbox, applied to its state one at a time.
+import { throwIfAborted } from "../abort.js";
 import type { Client } from "../client.js";
 import type { Connection } from "../connection.js";
-import { ClientError, isError, refusal } from "../errors.js";
+import { ClientError, isError, refusal, type TigerChatError } from "../errors.js";
 import type { OutboxEntry } from "../outbox/store.js";
-import type { HistoryOptions, HistoryPage, PublishOptions, SendOptions, Summary, U64, U64Like } from "../protocol.js";
+import { type HistoryPage, Kind, type ReadOptions, type RoomEvent, type SendOptions, type U64, type U64Like } from "../protocol.js";
+import type { RoomSubscription } from "../subscription.js";
+import type { Position } from "../updates.js";
 import type { Message } from "./message.js";
+import { PAGE_MAX, Pages, type PageSource, type TimelinePosition } from "./pages.js";
+import type { TimelineName } from "./recent.js";
 import { type Side, TimelineState } from "./timeline-state.js";
 import { checkSizes, View } from "./view.js";
+import { WindowLoader } from "./window.js";
 
-const PAGE_MAX = 200;
+/** A timeline that has missed more entries reads one page in their place. */
+const GAP_MAX = 500;
+/** For a read after a push without an op, which has not raised the floor. */
+const LATEST: ReadOptions = { consistency: "linearizable" };
 
 export interface TimelineOptions {
   /** Only the replies to this message. */
@@ -17,67 +26,117 @@ export interface TimelineOptions {
   pageSize?: number;
   /** The most committed messages in memory. The default is 1,000. */
   limit?: number;
+  /** Where the timeline opens. The default is "end". */
+  at?: TimelinePosition;
+  /** With `false`, a room's timeline lists only messages without a parent. */
+  replies?: boolean;
+  /** A room's timeline also lists the changes of members and settings. */
+  notices?: boolean;
+  /** The user cannot see the timeline, so it does not suppress their notifications. */
+  background?: boolean;
 }
 
 export interface TimelineValue {
   /** Oldest first, in the merged order. Pending and failed messages come last. */
   messages: readonly Message[];
   hasOlder: boolean;
-  /** Older pages have pushed the newest messages beyond `limit`. */
+  /** The list does not reach the newest message. */
   hasNewer: boolean;
+  /** The `seq` of the first unread message when the timeline opened at, or jumped to, "unread". */
+  firstUnread?: U64;
+}
+
+function checkPosition(at: TimelinePosition): void {
+  if (!/^(end|unread|[1-9]\d*)$/.test(String(at))) throw new ClientError("invalid_argument", 'a position must be a seq, "unread" or "end"');
 }
 
 /** The current messages of a room or thread. */
 export class Timeline extends View<TimelineValue> {
   readonly room: string;
   readonly #connection: Connection;
-  readonly #thread: U64 | undefined;
-  readonly #pageSize: number;
+  readonly #source: PageSource;
+  readonly #name: TimelineName;
   readonly #state: TimelineState;
   readonly #loading: { [S in Side]?: Promise<void> } = {};
-  #signal?: AbortSignal;
+  /** It exists while the window is from the server, and follows the room. */
+  #window?: WindowLoader;
+  #subscription?: RoomSubscription;
   #turn: Promise<unknown> = Promise.resolve();
+  /** The position that the window has yet to move to. */
+  #target?: TimelinePosition;
+  #firstUnread?: U64;
   #marked?: number;
+  #isBackground: boolean;
+  /** The window has counts from before a change of the user's blocks or markers. */
+  #hasOldCounts = false;
 
-  constructor(client: Client, connection: Connection, room: string, { thread, pageSize = 50, limit = 1000 }: TimelineOptions) {
+  constructor(client: Client, connection: Connection, room: string, options: TimelineOptions) {
     super(client, room);
+    const { pageSize = 50, limit = 1000, at = "end", background = false } = options;
+    const thread = options.thread?.toString();
     checkSizes({ pageSize, limit, thread: Number(thread ?? 1) });
+    checkPosition(at);
+
+    const replies = thread !== undefined || options.replies !== false;
+    const notices = thread === undefined && options.notices === true;
     this.room = room;
     this.#connection = connection;
-    this.#thread = thread?.toString();
-    this.#pageSize = Math.min(pageSize, limit, PAGE_MAX);
-    this.#state = new TimelineState(limit, this.#thread);
+    this.#source = { client, room, thread, replies, notices, pageSize: Math.min(pageSize, limit, PAGE_MAX) };
+    this.#name = `timeline ${room} ${thread ?? 0} ${replies} ${notices}`;
+    this.#state = new TimelineState(limit, this.#source);
+    this.#target = at;
+    this.#isBackground = background;
   }
 
-  /** Resolves with the message's id when it is in the outbox. Its outcome shows in `messages`. */
-  send(body: unknown, options?: SendOptions): Promise<string> {
-    return this.#publish(body, { ...options, parent: this.#thread });
+  /** Resolves with the message's id when it is in the outbox. Its outcome shows in `messages`, which move to the end. */
+  async send(body: unknown, { mentions, mention_room, attachments }: SendOptions = {}): Promise<string> {
+    this.#showEnd();
+    return this.client.queue(this.room, body, { parent: this.#source.thread, mentions, mention_room, attachments });
   }
 
-  /** Removes a failed message, or a pending one that cannot have been committed. Returns whether it did. */
-  async cancel(id: string): Promise<boolean> {
-    return this.#discard(id) ? true : this.client.cancel(id);
+  /** Removes a failed message or change, or a pending one that cannot have been committed. Returns whether it did. */
+  cancel(id: string): Promise<boolean> {
+    return this.client.cancel(id);
   }
 
-  /** Sends a failed message again, as a new one. */
+  /** Sends a failed message or change again, as a new one. */
   async retry(id: string): Promise<void> {
-    const entry = this.#discard(id);
-    if (entry?.method !== "publish") return;
-    const { body, attachments } = entry.params;
-    await this.#publish(body, { ...entry.params, attachments: attachments && (body as SendOptions).attachments });
+    if (this.current.messages.some((message) => message.id === id && message.status === "failed")) this.#showEnd();
+    await this.client.retry(id);
   }
 
-  /** Moves the room's read marker to the highest `seq` in `messages`. */
+  /** Moves the read marker of the room, or only that of the thread, to the highest `seq` in `messages`. */
   async markRead(): Promise<void> {
-    const { epoch, highestSeq: seq } = this.#state;
+    const { epoch, readSeq: seq } = this.#state;
+    const { client, room, thread } = this.#source;
+    const conditions = client.features.includes("conditions") ? { epoch } : {};
     if (!seq || seq === this.#marked) return;
+
     this.#marked = seq;
     try {
-      await this.client.read(this.room, String(seq), this.client.features.includes("conditions") ? { epoch } : {});
+      await (thread === undefined ? client.read(room, String(seq), conditions) : client.readThread(room, thread, String(seq), conditions));
     } catch (error) {
       this.#marked = undefined;
+      // An earlier server has no marker for a thread.
+      if (thread === undefined || !isError(error, "unsupported")) throw error;
+    }
+  }
+
+  /** Replaces the list with the page at this position. Offline, it waits as long as any call. */
+  async jumpTo(at: TimelinePosition): Promise<void> {
+    checkPosition(at);
+    try {
+      await this.#moveTo(at);
+    } catch (error) {
+      if (this.#target === at) this.#target = undefined;
       throw error;
     }
+  }
+
+  /** Changes the option `background`. */
+  setBackground(background: boolean): void {
+    this.#isBackground = background;
+    this.#subscription?.setBackground(background || this.client.isBackground);
   }
 
   loadOlder(): Promise<void> {
@@ -90,143 +149,242 @@ export class Timeline extends View<TimelineValue> {
 
   protected value(): TimelineValue {
     const { messages, more } = this.#state;
-    return { messages, hasOlder: more.older, hasNewer: more.newer };
+    return { messages, hasOlder: more.older, hasNewer: more.newer, ...(this.#firstUnread && { firstUnread: this.#firstUnread }) };
   }
 
-  protected override clear(): void {
+  protected override clear(error?: TigerChatError): void {
     this.#state.clear();
+    this.#firstUnread = undefined;
+    if (isError(error, "parent_unknown")) this.client.recent.drop(this.#name);
+    else this.client.recent.dropRoom(this.room);
   }
 
   protected override listen(): (() => void)[] {
     const { client } = this;
-    const onState = (): void => {
-      this.#state.setUser(this.#connection.user ?? "");
-      this.#state.setBlocked(client.blockList.current.users);
-      this.changed();
-    };
     const onOutbox: TimelineState["onOutbox"] = (change) => {
       if (change.entry.params.room !== this.room) return;
       this.#state.onOutbox(change);
-      if ("error" in change && change.error instanceof ClientError && change.error.reason === "cancelled") this.#state.discard(change.entry.id);
       this.changed();
     };
-    onState();
-    this.#state.setPending(client.pending.filter((entry) => entry.params.room === this.room));
+
+    // The block list starts first, so that it has its copy before the timeline has.
+    const stopBlocks = client.blockList.watch(() => this.#onBlocks());
+    this.#restore();
+    this.#showOutbox();
     return [
-      client.on("state", onState), client.blockList.watch(onState),
-      client.on("outbox", onOutbox), client.on("waiting", (wait) => onOutbox({ type: "waiting", ...wait })),
+      client.on("state", ({ status }) => status === "connected" && this.#showOutbox()),
+      client.on("failed_changed", () => this.#showOutbox()),
+      client.on("logout", () => this.#showOutbox()),
+      client.on("outbox", onOutbox),
+      client.on("waiting", (wait) => onOutbox({ type: "waiting", ...wait })),
+      client.on("background", () => this.setBackground(this.#isBackground)),
+      client.on("thread_read", ({ room, thread }) => room === this.room && this.#onThreadRead(thread)),
+      stopBlocks,
+      client.recent.on("change", () => this.#restore()),
+      () => {
+        this.#keepCopy();
+        this.#window = undefined;
+      },
     ];
   }
 
   protected async follow(signal: AbortSignal): Promise<void> {
-    this.#signal = signal;
-    const since = await this.#inTurn(signal, async () => {
-      const page = await this.#page(signal, {}, true);
-      const { cluster } = this.#connection;
-      await this.waitForBlocks(signal);
-      this.#marked = undefined;
-      this.#state.reset(page);
-      if (page.messages.length === 0) await this.#extend(signal, "older", page.from);
-      return { seq: page.head, epoch: page.epoch, chain: page.chain, cluster };
-    });
-    let { link } = this.#connection;
+    const window = new WindowLoader(new Pages(this.#source, signal), this.#state);
+    try {
+      let since = await this.#step(window, () => this.#open(window));
+      for (;;) {
+        const stopped = await this.#receive(window, since);
+        if (!stopped) return;
+
+        await this.connected(signal);
+        since = await this.#step(window, () => this.#catchUp(window, stopped));
+      }
+    } finally {
+      if (this.#window === window) this.#window = undefined;
+    }
+  }
+
+  /** Applies the updates of one connection. Returns the position after them, or nothing if the timeline must start again. */
+  async #receive(window: WindowLoader, since: Position): Promise<Position | undefined> {
     // A thread follows the whole room too, because the edge's filter omits replies to its replies.
-    const subscription = await this.client.subscribe(this.room, { since, reactions: "counts", signal });
+    const reactions = this.#source.notices ? undefined : "counts";
+    const subscription = await this.subscribe(window.pages.signal, { since, reactions, background: this.#isBackground || this.client.isBackground });
+    if (!subscription) return since;
+    this.#subscription = subscription;
+    this.setBackground(this.#isBackground);
     this.ready();
+
+    let wasLive = false;
     for await (const update of subscription) {
-      // A recovery can also retract a message that was acknowledged, but whose entry has not arrived.
-      if (since.cluster !== this.#connection.cluster) throw refusal("cluster_replaced", 14008, "the cluster was replaced");
+      this.#checkCluster(since);
       // After a deletion or a restore, the loop throws.
       if (update.type === "discontinuity" && "first" in update) return;
-      if (update.type === "event") await this.#inTurn(signal, () => this.#repair(signal, this.#state.apply(update.event)));
-      if (update.type === "summary") await this.#inTurn(signal, () => this.#applySummary(signal, update));
-      if (update.type === "live") this.caughtUp();
-      if (update.type === "live" && link !== this.#connection.link) {
-        link = this.#connection.link;
-        // No entry announces retention.
-        await this.#inTurn(signal, async () => this.#state.expire((await this.#read(signal, { limit: 1 })).first));
+      if (update.type === "event") await this.#step(window, () => this.#apply(window, update.event));
+      if (update.type === "summary") await this.#step(window, () => window.applySummary(update));
+      if (update.type === "live") {
+        if (wasLive) this.#doubtUnreadReplies();
+        wasLive = true;
+        this.caughtUp();
+        await this.#step(window, () => this.#recount(window));
       }
       // Retention has emptied the window but not the room, so a new message would have no known place.
       if (!this.#state.end("older") && this.#state.more.older) return;
     }
+    return { ...subscription.position, cluster: since.cluster };
   }
 
-  #publish(body: unknown, { parent, mentions, attachments }: PublishOptions): Promise<string> {
-    return new Promise((resolve, reject) => void this.client.publish(this.room, body, { parent, mentions, attachments, onQueued: ({ id }) => resolve(id) }).catch(reject));
+  /** Prepares the window for a new connection, and returns the position to subscribe at. */
+  async #catchUp(window: WindowLoader, since: Position): Promise<Position> {
+    this.#checkCluster(since);
+    const { head, first } = await window.pages.read({ limit: 1 });
+    // No entry announces retention.
+    this.#state.expire(first);
+    if (this.#target !== undefined || Number(head) - Number(since.seq) > GAP_MAX) return this.#open(window);
+
+    this.#doubtUnreadReplies();
+    return since;
   }
 
-  #discard(id: string): OutboxEntry | undefined {
+  /** A subscription that was interrupted may have missed the marker of a thread. */
+  #doubtUnreadReplies(): void {
+    this.#hasOldCounts ||= this.#state.messages.some((message) => message.unreadReplies);
+  }
+
+  async #apply(window: WindowLoader, event: RoomEvent): Promise<void> {
+    const isReply = event.kind === Kind.message && event.parent !== undefined && this.#state.has(event.parent);
+    if (isReply) this.#state.isMember ??= await window.pages.hasThreadMarkers();
+    await window.repair(this.#state.apply(event));
+
+    const isOwnMembership = event.kind === Kind.member && (event.body as { user?: string } | undefined)?.user === this.client.user;
+    if (!isOwnMembership) return;
+    this.#state.isMember = undefined;
+    this.#doubtUnreadReplies();
+    await this.#recount(window);
+  }
+
+  /** A recovery can also retract a message that was acknowledged, but whose entry has not arrived. */
+  #checkCluster({ cluster }: Position): void {
+    if (cluster !== this.#connection.cluster) throw refusal("cluster_replaced", 14008, "the cluster was replaced");
+  }
+
+  /** Reads the page at the target, or else where the window is. Returns the position of that page. */
+  async #open(window: WindowLoader): Promise<Position> {
+    const at = this.#target ?? this.#state.middle ?? "end";
+    const page = await window.pages.open(at);
+    const { cluster } = this.#connection;
+    await this.waitForBlocks(window.pages.signal);
+    throwIfAborted(window.pages.signal);
+
+    if (page.epoch !== (this.client.recent.epochOf(this.room) ?? page.epoch)) this.client.recent.dropRoom(this.room);
+    if (this.#target === at) this.#target = undefined;
+    if (at === "unread") this.#firstUnread = this.#findUnread(page);
+    this.#marked = undefined;
+    this.#window = window;
+    await window.replace(page);
+    return { seq: page.head, epoch: page.epoch, chain: page.chain, cluster };
+  }
+
+  #findUnread({ messages, read }: HistoryPage): U64 | undefined {
+    return messages.find((event) => Number(event.seq) > Number(read) && this.#state.countsAsUnread(event))?.seq;
+  }
+
+  #moveTo(at: TimelinePosition): Promise<void> {
+    this.#target = at;
+    return this.#ifFollowing(async (window) => this.#target !== undefined && this.#open(window));
+  }
+
+  #showEnd(): void {
+    // If the read fails, the target stays for the next connection.
+    if (this.#state.more.newer || this.#target !== undefined) this.#moveTo("end").catch(() => {});
+  }
+
+  #load(side: Side): Promise<void> {
+    const extend = (window: WindowLoader): Promise<void> => window.extend(side, this.#state.end(side)?.[this.#source.thread ? "thread_seq" : "seq"]);
+    return (this.#loading[side] ??= this.#ifFollowing(extend).finally(() => delete this.#loading[side]));
+  }
+
+  #showOutbox(): void {
+    const { user = "", pending, failed, features } = this.client;
+    const isInRoom = (entry: OutboxEntry): boolean => entry.params.room === this.room;
+    this.#state.user = user;
+    this.#state.features = features;
+    this.#state.setOutbox(pending.filter(isInRoom), failed.filter(({ entry }) => isInRoom(entry)));
     this.changed();
-    return this.#state.discard(id);
+  }
+
+  #onBlocks(): void {
+    if (!this.#state.setBlocked(this.client.blockList.current.users)) return;
+    this.changed();
+    if (!this.#window || !this.client.features.includes("accounts")) return;
+
+    this.#hasOldCounts = true;
+    // If the read fails, the next connection repeats it.
+    this.#ifFollowing((window) => this.#recount(window)).catch(() => {});
+  }
+
+  async #recount(window: WindowLoader): Promise<void> {
+    if (!this.#hasOldCounts) return;
+    this.#hasOldCounts = false;
+    try {
+      await window.refresh(this.#state.highestSeq, LATEST);
+    } catch (error) {
+      this.#hasOldCounts = true;
+      throw error;
+    }
+  }
+
+  /** The count that comes with a marker has no place among the room's entries, so the thread's message is read again. */
+  #onThreadRead(thread: U64): void {
+    this.#ifFollowing(async (window) => this.#state.has(thread) && window.repair(thread, LATEST)).catch(() => (this.#hasOldCounts = true));
+  }
+
+  /** Shows the client's copy until the first page has arrived. */
+  #restore(): void {
+    // The block list notifies its listeners later, and a blocked message must never show unmarked.
+    this.#onBlocks();
+    if (this.#window || !this.mayShowCopy) return;
+    const copy = this.client.recent.get(this.#name);
+    const at = String(this.#target ?? "end");
+    // Offline, any part of the room is better than none.
+    const fits = at === "end" || at === "unread" ? !copy?.newer || !this.#connection.link : copy?.rows.some(({ message }) => message.seq === at);
+    const isShown = Boolean(copy && fits && copy.epoch === (this.#connection.epochs.get(this.room) ?? copy.epoch));
+
+    if (isShown) this.#state.restore(copy!);
+    else if (this.current.cached) this.#state.clear();
+    this.showsCopy(isShown);
+  }
+
+  #keepCopy(): void {
+    if (this.#window) this.client.recent.put(this.#name, this.#state.copy(this.#source.pageSize), this.room);
+  }
+
+  /** Runs a step for the application, unless the timeline has no window when its turn comes. */
+  #ifFollowing(work: (window: WindowLoader) => Promise<unknown>): Promise<void> {
+    return this.#inTurn(async () => {
+      const window = this.#window;
+      try {
+        if (window) await work(window);
+      } catch (error) {
+        if (!window!.pages.signal.aborted) throw error;
+      }
+    });
+  }
+
+  #step<T>({ pages }: WindowLoader, work: () => Promise<T>): Promise<T> {
+    return this.#inTurn(() => {
+      throwIfAborted(pages.signal);
+      return work();
+    });
   }
 
   /** No entry is applied during a read. With the connection's floors, a page is thus never older than the state. */
-  #inTurn<T>(signal: AbortSignal, work: () => Promise<T>): Promise<T> {
-    const result = this.#turn.then(() => {
-      signal.throwIfAborted();
-      return work();
-    });
-    const done = (): void => this.changed();
+  #inTurn<T>(work: () => Promise<T>): Promise<T> {
+    const result = this.#turn.then(work);
+    const done = (): void => {
+      this.#keepCopy();
+      this.changed();
+    };
     this.#turn = result.then(done, done);
     return result;
-  }
-
-  async #read(signal: AbortSignal, options: HistoryOptions, anyEpoch = false): Promise<HistoryPage> {
-    const page = await this.client.call("history", { ...options, room: this.room }, { signal });
-    signal.throwIfAborted();
-    if (!anyEpoch && page.epoch !== this.#state.epoch) throw refusal("epoch_mismatch", 14002, "the room was replaced");
-    return page;
-  }
-
-  #page(signal: AbortSignal, position: HistoryOptions, anyEpoch = false): Promise<HistoryPage> {
-    return this.#read(signal, { ...position, order: "merged", current: true, thread: this.#thread, limit: this.#pageSize }, anyEpoch);
-  }
-
-  async #load(side: Side): Promise<void> {
-    const signal = this.#signal;
-    if (!signal) return;
-    const extend = (): Promise<void> => this.#extend(signal, side, this.#state.end(side)?.[this.#thread ? "thread_seq" : "seq"]);
-    try {
-      await (this.#loading[side] ??= this.#inTurn(signal, extend).finally(() => delete this.#loading[side]));
-    } catch (error) {
-      if (!signal.aborted) throw error;
-    }
-  }
-
-  /** Reads beyond `position` until a page has a message: one may cover only edits and reactions. */
-  async #extend(signal: AbortSignal, side: Side, position: U64 | undefined): Promise<void> {
-    // An earlier server refuses `after`.
-    const isGlobal = this.#state.end("older")?.origin;
-    try {
-      while (this.#state.more[side]) {
-        if (position === undefined) return this.#state.reset(await this.#page(signal, {}));
-        const page = await this.#page(signal, side === "older" ? { before: position } : isGlobal ? { after: position } : { from: String(BigInt(position) + 1n) });
-        this.#state.extend(side, page);
-        if (page.messages.length > 0) return;
-        position = side === "older" ? page.from : page.to;
-      }
-    } catch (error) {
-      if (!isError(error, "position_gone")) throw error;
-      const page = await this.#page(signal, {});
-      if (side === "newer") return this.#state.reset(page);
-      this.#state.expire(page.first, true);
-    }
-  }
-
-  async #applySummary(signal: AbortSignal, { messages, stale = "0" }: Summary): Promise<void> {
-    for (const totals of messages) await this.#repair(signal, this.#state.applyTotals(totals));
-
-    // Starting again would lose the pages that the user has scrolled to.
-    for (let seq = this.#state.seqAfter(0); seq <= Number(stale); ) {
-      const page = await this.#read(signal, { from: String(seq), limit: this.#pageSize, current: true });
-      this.#state.refresh(page);
-      seq = this.#state.seqAfter(Number(page.to ?? seq));
-    }
-  }
-
-  async #repair(signal: AbortSignal, stale: U64 | undefined): Promise<void> {
-    if (!stale) return;
-    const seq = this.#state.has(stale) ? stale : (await this.#read(signal, { from: stale, limit: 1 })).messages[0]?.parent;
-    if (seq && this.#state.has(seq)) this.#state.refresh(await this.#read(signal, { from: seq, limit: 1, current: true }));
   }
 }

@@ -38,9 +38,8 @@ export class Typing extends View<{ users: readonly string[] }> {
   }
 
   protected async follow(signal: AbortSignal): Promise<void> {
-    const subscription = await this.client.subscribe(this.#room, { reactions: "counts", signal });
-    this.ready();
-    for await (const update of subscription) {
+    for await (const update of this.updates(signal, { reactions: "counts" })) {
+      if (update.type === "live") this.ready();
       if (update.type === "live") this.caughtUp();
       if (update.type === "event" && update.event.kind === Kind.message) this.#set(update.event.author, false);
       if (update.type !== "signal") continue;

@@ -1,14 +1,19 @@
 // The base of the timeline, the inbox and a room's activity: an immutable value that is kept current while it has listeners.
+import { childController, throwIfAborted } from "../abort.js";
 import { closedError } from "../calls.js";
 import type { Client } from "../client.js";
 import { Emitter } from "../emitter.js";
 import { ClientError, isError, isOutOfReach, type TigerChatError } from "../errors.js";
 import { backoff } from "../retry.js";
+import type { RoomSubscription } from "../subscription.js";
+import type { SubscribeOptions, Update } from "../updates.js";
 
 export interface ViewStatus {
   /** A view stays `ready` while the client is offline. It leaves `failed` by itself if the room or the access returns. */
   status: "loading" | "ready" | "failed";
   error?: TigerChatError;
+  /** The view is `ready` with the client's copy of an earlier view, which the server has yet to confirm. */
+  cached?: true;
 }
 
 /** A thread may appear, and the next connection may reach a server with other features. */
@@ -29,6 +34,7 @@ export abstract class View<Value> {
   readonly #events = new Emitter<{ change: void }>();
   readonly #listeners = new Set<object>();
   #running?: AbortController;
+  #subscribed?: AbortController;
   #status: ViewStatus = { status: "loading" };
   #current?: Value & ViewStatus;
   #isNotifying = false;
@@ -56,7 +62,7 @@ export abstract class View<Value> {
 
   protected abstract value(): Value;
   /** Drops what came from the server. */
-  protected clear?(): void;
+  protected clear?(error?: TigerChatError): void;
   /** Loads the value and keeps it current. It is called again after it has returned, or has failed for a cause that may pass. */
   protected abstract follow(signal: AbortSignal): Promise<void>;
   /** Adds the listeners that last until the view stops, and returns the functions that remove them. */
@@ -74,6 +80,15 @@ export abstract class View<Value> {
 
   protected ready(): void {
     this.setStatus({ status: "ready" });
+  }
+
+  /** The view has nothing from the server that a copy would replace. */
+  protected get mayShowCopy(): boolean {
+    return this.#status.status === "loading" || this.#status.cached === true;
+  }
+
+  protected showsCopy(isShown: boolean): void {
+    if (isShown || this.#status.cached) this.setStatus(isShown ? { status: "ready", cached: true } : { status: "loading" });
   }
 
   /** Resets the backoff. */
@@ -97,14 +112,44 @@ export abstract class View<Value> {
     });
   }
 
+  /** Waits for a connection, without a deadline. */
+  protected async connected(signal: AbortSignal): Promise<void> {
+    for (;; await this.pause(signal)) {
+      const { state } = this.client;
+      throwIfAborted(signal);
+      if (state.status === "closed") throw closedError(state.error);
+      if (state.status === "connected") return;
+    }
+  }
+
   /** Waits for a connection, and returns whether its server has that feature. */
   protected async hasPeople(signal: AbortSignal): Promise<boolean> {
-    for (;; await this.pause(signal)) {
-      const { state, features } = this.client;
-      signal.throwIfAborted();
-      if (state.status === "closed") throw closedError(state.error);
-      if (state.status === "connected") return features.includes("people");
+    throwIfAborted(signal);
+    if (this.client.state.status !== "connected") await this.connected(signal);
+    return this.client.features.includes("people");
+  }
+
+  /**
+   * Subscribes to the view's room until the connection ends, because resuming would replay a gap of any length. Without a
+   * connection it gives nothing.
+   */
+  protected async subscribe(signal: AbortSignal, options: SubscribeOptions): Promise<RoomSubscription | undefined> {
+    throwIfAborted(signal);
+    if (this.client.state.status !== "connected") return undefined;
+
+    this.#subscribed?.abort();
+    const scope = (this.#subscribed = childController(signal));
+    scope.signal.addEventListener("abort", this.client.on("state", () => scope.abort()));
+    try {
+      return (await this.client.subscribe(this.#room!, { background: true, ...options, signal: scope.signal })) as RoomSubscription;
+    } catch (error) {
+      if (!scope.signal.aborted) throw error;
     }
+  }
+
+  /** The room's updates, from its head on each connection. */
+  protected async *updates(signal: AbortSignal, options: SubscribeOptions): AsyncGenerator<Update> {
+    for (;; await this.connected(signal)) yield* (await this.subscribe(signal, options)) ?? [];
   }
 
   protected async waitForBlocks(signal: AbortSignal): Promise<void> {
@@ -118,24 +163,37 @@ export abstract class View<Value> {
   }
 
   async #run(signal: AbortSignal): Promise<void> {
-    for (const remove of this.listen?.() ?? []) signal.addEventListener("abort", remove);
+    const removers = this.listen?.() ?? [];
+    signal.addEventListener("abort", () => removers.forEach((remove) => remove()));
     while (!signal.aborted) {
       try {
         const { state } = this.client;
         if (state.status === "closed") throw closedError(state.error);
         await this.follow(signal);
       } catch (error) {
-        if (signal.aborted || !this.#recover(error as TigerChatError)) return;
+        if (signal.aborted) return;
+        if (!this.#recover(error as TigerChatError) && !(await this.#newToken(signal))) return;
       }
       await this.pause(signal, backoff(this.#failures++), (wake) => this.client.on("room_changed", ({ room }) => room === this.#room && wake()));
     }
+  }
+
+  /** Waits for another token, which may have more rights. Returns false if the view or the client stops first. */
+  async #newToken(signal: AbortSignal): Promise<boolean> {
+    let hasChanged = false;
+    const stop = this.client.on("token_changed", () => (hasChanged = true));
+    while (!hasChanged && !signal.aborted && this.client.state.status !== "closed") {
+      await this.pause(signal, undefined, (wake) => this.client.on("token_changed", wake));
+    }
+    stop();
+    return hasChanged;
   }
 
   /** Returns whether another attempt may succeed. */
   #recover(error: TigerChatError): boolean {
     if (error instanceof ClientError && (error.reason === "timeout" || error.reason === "queue_full")) return true;
     const hasMoved = POSITION_ERRORS.some((name) => isError(error, name));
-    this.clear?.();
+    this.clear?.(error);
     this.setStatus(hasMoved ? { status: "loading" } : { status: "failed", error });
     return this.client.state.status !== "closed" && (hasMoved || isOutOfReach(error) || PASSING_ERRORS.some((name) => isError(error, name)));
   }
