@@ -3,7 +3,7 @@ import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
 import { buildSync } from "esbuild";
 
-const SCREEN = "ChatProvider, useClient, useConnectionState, useInbox, usePresence, useTimeline, useTyping";
+const SCREEN = "ChatProvider, useClient, useConnectionState, useInbox, usePresence, useProfiles, useTimeline, useTyping";
 const BUNDLES = [
   ["a chat screen", 30_000, `export { browserStore } from "tigerchat"; export { ${SCREEN} } from "tigerchat-react";`],
   ["every export", 31_000, 'export * from "tigerchat"; export * from "tigerchat-react";'],

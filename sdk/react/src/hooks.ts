@@ -1,8 +1,9 @@
 // The SDK's views as hooks. Creating a view has no effect, so a render may be repeated or discarded.
-import { useCallback, useMemo, useSyncExternalStore } from "react";
+import { useCallback, useEffect, useMemo, useSyncExternalStore } from "react";
 import {
-  ClientError, type ConnectionState, type Inbox, type InboxOptions, type InboxValue, type Presence, Profiles, type ProfilesValue,
-  ReadReceipts, type ReadReceiptsValue, type SendOptions, type Timeline, type TimelineOptions, type TimelineValue, type View, type ViewStatus,
+  ClientError, type ConnectionState, type FailedEntry, type Inbox, type InboxOptions, type InboxValue, Members, type MembersOptions, type MembersValue,
+  type Presence, Profiles, type ProfilesValue, ReadReceipts, type ReadReceiptsValue, type RoomValue, RoomView, type SendOptions, type Timeline,
+  type TimelineOptions, type TimelinePosition, type TimelineValue, type View, type ViewStatus,
 } from "tigerchat";
 import { useClient } from "./provider.js";
 
@@ -14,6 +15,9 @@ const NO_TYPING: { users: readonly string[] } & ViewStatus = { status: "loading"
 const NO_BLOCKS: { users: ReadonlySet<string> } & ViewStatus = { status: "loading", users: new Set() };
 const NO_PROFILES: ProfilesValue & ViewStatus = { status: "loading", profiles: new Map() };
 const NO_MARKERS: ReadReceiptsValue & ViewStatus = { status: "loading", markers: new Map() };
+const NO_ROOM: RoomValue & ViewStatus = { status: "loading" };
+const NO_MEMBERS: MembersValue & ViewStatus = { status: "loading", members: [], count: 0, hasMore: false };
+const NO_FAILURES: readonly FailedEntry[] = [];
 
 type Public<T> = Pick<T, keyof T>;
 
@@ -33,9 +37,16 @@ function useView<Value>(view: Public<View<Value>> | undefined, initial: Value & 
 }
 
 /** The current messages of a room or thread, and the methods of its timeline. */
-export function useTimeline(room: string, { thread, pageSize, limit, ...rest }: TimelineOptions & EncryptionOption = {}) {
-  const client = useSource(rest);
-  const timeline = useMemo(() => client?.timeline(room, { thread, pageSize, limit }), [client, room, thread, pageSize, limit]);
+export function useTimeline(room: string, options: TimelineOptions & EncryptionOption = {}) {
+  const { thread, pageSize, limit, at, replies, notices, background = false } = options;
+  const client = useSource(options);
+  const timeline = useMemo(
+    () => client?.timeline(room, { thread, pageSize, limit, at, replies, notices }),
+    [client, room, thread, pageSize, limit, at, replies, notices],
+  );
+  // This effect runs before the view starts.
+  useEffect(() => timeline?.setBackground(background), [timeline, background]);
+
   const actions = useMemo(() => ({
     send: async (body: unknown, options?: SendOptions): Promise<string> => {
       if (!timeline) throw new ClientError("closed", "the hook has no client yet");
@@ -44,6 +55,7 @@ export function useTimeline(room: string, { thread, pageSize, limit, ...rest }: 
     cancel: async (id: string): Promise<boolean> => timeline?.cancel(id) ?? false,
     retry: async (id: string): Promise<void> => timeline?.retry(id),
     markRead: async (): Promise<void> => timeline?.markRead(),
+    jumpTo: async (position: TimelinePosition): Promise<void> => timeline?.jumpTo(position),
     loadOlder: async (): Promise<void> => timeline?.loadOlder(),
     loadNewer: async (): Promise<void> => timeline?.loadNewer(),
   }), [timeline]);
@@ -55,6 +67,29 @@ export function useInbox({ pageSize, hidden, ...rest }: InboxOptions & Encryptio
   const client = useSource(rest);
   const inbox = useMemo(() => client?.inbox({ pageSize, hidden }), [client, pageSize, hidden]);
   return { ...useView(inbox, NO_ROOMS), loadMore: useCallback(async (): Promise<void> => inbox?.loadMore(), [inbox]) };
+}
+
+/** The refused messages and changes of all rooms, oldest first. */
+export function useFailed() {
+  const client = useClient();
+  const subscribe = useCallback((notify: () => void) => client?.on("failed_changed", notify) ?? (() => {}), [client]);
+  return {
+    failed: useSyncExternalStore(subscribe, () => client?.failed ?? NO_FAILURES, () => NO_FAILURES),
+    retry: useCallback(async (id: string): Promise<string | undefined> => client?.retry(id), [client]),
+    cancel: useCallback(async (id: string): Promise<boolean> => client?.cancel(id) ?? false, [client]),
+  };
+}
+
+/** A room's settings, and the user's role and state in it. */
+export function useRoom(room: string): RoomValue & ViewStatus {
+  const client = useClient();
+  return useView(useMemo(() => client && new RoomView(client, room), [client, room]), NO_ROOM);
+}
+
+export function useMembers(room: string, { pageSize }: MembersOptions = {}) {
+  const client = useClient();
+  const members = useMemo(() => client && new Members(client, room, { pageSize }), [client, room, pageSize]);
+  return { ...useView(members, NO_MEMBERS), loadMore: useCallback(async (): Promise<void> => members?.loadMore(), [members]) };
 }
 
 /** The users who are subscribed to a room. A large room has only a count. */

@@ -1,3 +1,5 @@
 "use client";
-export { useBlocks, useConnectionState, useInbox, usePresence, useProfiles, useReadReceipts, useTimeline, useTyping } from "./hooks.js";
+export {
+  useBlocks, useConnectionState, useFailed, useInbox, useMembers, usePresence, useProfiles, useReadReceipts, useRoom, useTimeline, useTyping,
+} from "./hooks.js";
 export { ChatProvider, type ChatProviderProps, useClient } from "./provider.js";

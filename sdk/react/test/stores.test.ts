@@ -1,4 +1,4 @@
-// The IndexedDB databases that 0.1.2 has written. See io-real/tests/golden/README.md.
+// The IndexedDB databases of the golden files, and their use by two tabs. See io-real/tests/golden/README.md.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { GOLDEN, launch, openPage, PENDING, RECORDS, SENT_KEY, TEXTS } from "./stores.js";
@@ -30,4 +30,27 @@ test("the golden store of a device keeps its records and texts, and erases a mes
     return { records, texts, left: await device.texts("team", 1, 9) };
   });
   assert.deepEqual(found, { records: RECORDS, texts: TEXTS, left: TEXTS.slice(2) });
+});
+
+test("tabs share the golden store's views and failures, a retry, and a logout", async () => {
+  const page = await openPage(browser, "..", "test/golden/indexed-db-records.json");
+  const found = await page.evaluate(async () => {
+    const socket = () => ({ send() {}, close() {} });
+    const openTab = () => new stores.Client({ url: "/", token: "t", user: "ada", store: stores.browserStore("ada"), socket });
+    const first = openTab();
+    const second = openTab();
+    const shown = await new Promise((resolve) => second.timeline("team").watch(({ cached, messages }) => cached && resolve(messages.map(({ status }) => status))));
+    // This resolves when the first tab has loaded too.
+    await first.timeline("team").send("more");
+
+    await Promise.all([new Promise((resolve) => second.on("failed_changed", resolve)), first.retry(first.failed[0]!.entry.id)]);
+    const failed = second.failed.length;
+    await Promise.all([new Promise((resolve) => second.on("logout", resolve)), first.logout()]);
+    const { status } = second.state;
+    await second.close();
+
+    const store = stores.browserStore("ada");
+    return { shown, failed, status, entries: await store.load(), records: await store.clientRecords!.load() };
+  });
+  assert.deepEqual(found, { shown: ["sent", "failed", "pending"], failed: 0, status: "closed", entries: [], records: {} });
 });

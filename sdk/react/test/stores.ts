@@ -2,11 +2,11 @@
 import { resolve } from "node:path";
 import { buildSync } from "esbuild";
 import { type Browser, chromium, type Page } from "playwright-core";
-import type { OutboxEntry, OutboxStore } from "tigerchat";
+import type { Client, OutboxEntry, OutboxStore } from "tigerchat";
 import type { Store, Text } from "../../e2ee/js/src/stores/store.js";
 
 declare global {
-  const stores: { browserStore(name: string): OutboxStore; indexedDbStore(name: string): Store };
+  const stores: { Client: typeof Client; browserStore(name: string): OutboxStore; indexedDbStore(name: string): Store };
 }
 
 export const GOLDEN = "test/golden/indexed-db-0.1.2.json";
@@ -26,7 +26,7 @@ export const launch = (): Promise<Browser> => chromium.launch({ executablePath: 
 
 /** Opens a page whose global `stores` has the code in the folder `sdk`. */
 export async function openPage(browser: Browser, sdk: string, storageState?: string): Promise<Page> {
-  const contents = 'export { browserStore } from "tigerchat"; export { indexedDbStore } from "./e2ee/js/src/stores/indexed-db.ts";';
+  const contents = 'export { browserStore, Client } from "tigerchat"; export { indexedDbStore } from "./e2ee/js/src/stores/indexed-db.ts";';
   const alias = { tigerchat: resolve(sdk, "js/src/index.ts") };
   const { outputFiles } = buildSync({ stdin: { contents, resolveDir: resolve(sdk) }, alias, bundle: true, globalName: "stores", write: false });
 
