@@ -6,8 +6,11 @@ import { notify, toError } from "./errors.js";
 import { Host, type HostSetup } from "./host.js";
 import type { Command, Draft, EncryptionEvents, Event, Input, Outcome, Reader } from "./messages.js";
 
-type Broadcast = { input: Input } | { events: Event[] } | "leading";
-export type PortEvent = Event | ({ type: "closed" } & EncryptionEvents["closed"]) | ({ type: "failed" } & EncryptionEvents["failed"]);
+const FAILED_MAX = 1000;
+
+type Discarded = { type: "discarded"; id: string };
+type Broadcast = { input: Input } | { events: (Event | Discarded)[] } | "leading";
+export type PortEvent = Event | Discarded | ({ type: "closed" } & EncryptionEvents["closed"]) | ({ type: "failed" } & EncryptionEvents["failed"]);
 export type Approve = (room: string, readers: Reader[]) => boolean | Promise<boolean>;
 
 export interface Description {
@@ -21,6 +24,8 @@ export class Port {
   /** The drafts in the outbox, and the rooms that the store knows to be encrypted. */
   readonly pending = new Map<string, Draft>();
   readonly pinned = new Set<string>();
+  /** The refused messages, oldest first, until a timeline retries or cancels them. */
+  readonly failed = new Map<string, { draft: Draft; error: TigerChatError }>();
   /** Its reason is the error that has closed the port. */
   readonly signal: AbortSignal;
   readonly #closing = new AbortController();
@@ -72,6 +77,17 @@ export class Port {
     });
   }
 
+  /** Removes a failed message in all tabs, and returns its draft. */
+  discard(id: string): Draft | undefined {
+    const draft = this.failed.get(id)?.draft;
+    if (!draft) return undefined;
+
+    const event: Discarded = { type: "discarded", id };
+    if (!this.signal.aborted) this.#channel?.postMessage({ events: [event] });
+    this.#onEvent(event);
+    return draft;
+  }
+
   /** Saves the device a read. Another tab's connection may be to a cluster that has been replaced. */
   offer(room: string, entry: RoomEvent): void {
     this.#host?.push({ entry: [room, entry] });
@@ -112,7 +128,8 @@ export class Port {
     else for (const event of message.events) this.#onEvent(event);
   }
 
-  #onEvent(event: Event): void {
+  #onEvent(event: Event | Discarded): void {
+    if (event.type === "discarded") this.failed.delete(event.id);
     if (event.type === "queued") this.pending.set(event.id, event.draft);
     if (event.type === "pinned") this.pinned.add(event.room);
     if (event.type === "done") this.#onDone(event.id, event.outcome);
@@ -125,8 +142,11 @@ export class Port {
     const [waiting, draft] = [this.#commands.get(id), this.pending.get(id)];
     this.#commands.delete(id);
     this.pending.delete(id);
-    if ("Err" in outcome && !waiting && typeof draft?.body === "string" && outcome.Err.name !== "cancelled") {
-      notify(this.#listeners, { type: "failed", room: draft.room, body: JSON.parse(draft.body) as unknown, error: toError(outcome.Err) });
+    if ("Err" in outcome && typeof draft?.body === "string" && outcome.Err.name !== "cancelled") {
+      const error = toError(outcome.Err);
+      this.failed.set(id, { draft, error });
+      if (this.failed.size > FAILED_MAX) this.discard(this.failed.keys().next().value!);
+      if (!waiting) notify(this.#listeners, { type: "failed", room: draft.room, body: JSON.parse(draft.body) as unknown, error });
     }
     if ("Err" in outcome) return waiting?.reject(toError(outcome.Err));
     if (waiting?.command === "describe") {

@@ -15,7 +15,8 @@ export interface Content {
 
 type Place = Pick<Message, "seq" | "time" | "author" | "parent" | "edited"> & { kind?: number; erased?: boolean };
 
-export function toDraft(room: string, body: unknown, { parent = 0, mentions, attachments = [] }: SendOptions & { parent?: U64Like }): Draft {
+export function toDraft(room: string, body: unknown, { parent = 0, mentions, mention_room, attachments = [] }: SendOptions & { parent?: U64Like }): Draft {
+  if (mention_room) throw new ClientError("invalid_argument", "an encrypted message cannot mention the room");
   if (attachments.some(({ key }) => !key)) throw new ClientError("invalid_argument", "an attachment is not encrypted: use `upload` of this package");
   let json: string | undefined;
   try {

@@ -1,11 +1,9 @@
-import type { Client, Committed, Json, Message, SendOptions, Timeline, TimelineOptions, TimelineValue, ViewStatus } from "tigerchat";
+import type { Client, Committed, Json, Message, SendOptions, Timeline, TimelineOptions, TimelinePosition, TimelineValue, ViewStatus } from "tigerchat";
 import { toError } from "../errors.js";
 import type { Draft, Outcome } from "../messages.js";
 import type { Port, PortEvent } from "../port.js";
 import { type Content, type Texts, toDraft } from "../texts.js";
 import { DecryptedView } from "./decrypted.js";
-
-const FAILED_MAX = 100;
 
 function withText(content: Content): Content & { text: string } {
   const text = typeof content.body === "object" ? (content.body as { text?: Json } | null)?.text : content.body;
@@ -19,6 +17,9 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
   readonly #texts: Texts;
   readonly #timeline: Timeline;
   readonly #thread: number | undefined;
+  readonly #hasReplies: boolean;
+  /** The moves to the end that are in flight. */
+  #jumps = 0;
   /** The drafts whose entries are not shown yet. */
   readonly #own = new Map<string, { draft: Draft; message: Message }>();
   /** The decrypted form of each of the source's messages, by its time. */
@@ -31,26 +32,40 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
     this.#client = client;
     this.#texts = texts;
     this.#timeline = timeline;
+    this.#hasReplies = options.thread !== undefined || options.replies !== false;
     this.#thread = options.thread === undefined ? undefined : Number(options.thread);
   }
 
   /** Resolves with the message's id when it is in the store. Its outcome shows in `messages`. */
-  async send(body: unknown, { mentions, attachments }: SendOptions = {}): Promise<string> {
-    return this.#queue(toDraft(this.room, body, { parent: this.#thread, mentions, attachments }));
+  async send(body: unknown, options: SendOptions = {}): Promise<string> {
+    return this.#queue(toDraft(this.room, body, { ...options, parent: this.#thread }));
   }
 
   /** Removes a failed message, or a pending one that is not encrypted yet. Returns whether it did. */
   async cancel(id: string): Promise<boolean> {
-    return this.#takeFailed(id) ? true : this.port.run({ cancel: id });
+    return this.port.discard(id) || (await this.#timeline.cancel(id)) ? true : this.port.run({ cancel: id });
   }
 
   async retry(id: string): Promise<void> {
-    const draft = this.#takeFailed(id);
-    if (draft) await this.#queue(draft);
+    const draft = this.port.discard(id);
+    if (draft) return void (await this.#queue(draft));
+
+    // Reactions and erasures are in the client's outbox. A message or an edit there would be plain text.
+    const method = this.#client.failed.find(({ entry }) => entry.id === id)?.entry.method;
+    if (method === "react" || method === "erase") await this.#timeline.retry(id);
   }
 
   markRead(): Promise<void> {
     return this.#timeline.markRead();
+  }
+
+  async jumpTo(at: TimelinePosition): Promise<void> {
+    await this.#timeline.jumpTo(at);
+    await this.update();
+  }
+
+  setBackground(background: boolean): void {
+    this.#timeline.setBackground(background);
   }
 
   async loadOlder(): Promise<void> {
@@ -65,7 +80,8 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
 
   protected override start(signal: AbortSignal): void {
     super.start(signal);
-    for (const [id, { message }] of this.#own) if (message.status !== "failed") this.#own.delete(id);
+    this.#own.clear();
+    for (const [id, { draft, error }] of this.port.failed) this.#add(id, draft, { status: "failed", error });
     for (const [id, draft] of this.port.pending) this.#add(id, draft);
     // Without the subscription, the device reads the entries itself.
     this.#offerEntries(signal).catch(() => {});
@@ -75,6 +91,7 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
     if (event.type === "imported") for (const row of this.#rows.values()) row.source = undefined;
     if (event.type === "queued") this.#add(event.id, event.draft);
     if ("id" in event && this.#own.has(event.id)) {
+      if (event.type === "discarded") this.#own.delete(event.id);
       if (event.type === "done") this.#finish(event.id, event.outcome);
       if (event.type === "waiting") this.#change(event.id, { error: toError(event.error) });
       this.changed();
@@ -84,6 +101,8 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
 
   protected async decrypt({ messages }: TimelineValue): Promise<Partial<TimelineValue>> {
     const committed = messages.filter(({ status }) => status === "sent");
+    // A notice is the server's own entry, which is not encrypted.
+    for (const source of committed) if (source.notice) this.#rows.set(source.time, { source, message: { ...source, text: "" } });
     const changed = committed.filter((source) => this.#rows.get(source.time)?.source !== source);
     for (const [index, content] of (await this.#texts.read(this.room, changed)).entries()) {
       const source = changed[index]!;
@@ -97,17 +116,23 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
   /** An acknowledged message stays until the timeline has reached it, so that it never disappears in between. */
   protected override complete(value: TimelineValue & ViewStatus): TimelineValue & ViewStatus {
     const latest = BigInt(value.messages.at(-1)?.time ?? 0);
-    for (const [id, { message: { time } }] of this.#own) if (time && (value.hasNewer || value.error || BigInt(time) <= latest)) this.#own.delete(id);
+    for (const [id, { message: { time } }] of this.#own) if (time && ((value.hasNewer && this.#jumps === 0) || value.error || BigInt(time) <= latest)) this.#own.delete(id);
     return { ...value, messages: [...value.messages, ...[...this.#own.values()].map((item) => item.message)] };
   }
 
   async #offerEntries(signal: AbortSignal): Promise<void> {
-    for await (const update of await this.#client.subscribe(this.room, { signal })) {
+    for await (const update of await this.#client.subscribe(this.room, { signal, background: true })) {
       if (update.type === "event") this.port.offer(this.room, update.event);
     }
   }
 
   #queue(draft: Draft): Promise<string> {
+    if (this.#timeline.current.hasNewer) {
+      this.#jumps++;
+      // If the read fails, `hasNewer` still leads to the message.
+      void this.jumpTo("end").catch(() => {}).then(() => this.#jumps--);
+    }
+
     const id = crypto.randomUUID();
     return new Promise((resolve, reject) => {
       const stop = this.port.listen((event) => event.type === "queued" && event.id === id && resolve(id));
@@ -115,12 +140,12 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
     });
   }
 
-  #add(id: string, draft: Draft): void {
+  #add(id: string, draft: Draft, outcome?: Partial<Message>): void {
     const { room, body, parent, is_edit } = draft;
-    if (room !== this.room || !body || is_edit || (this.#thread ?? parent) !== parent) return;
+    if (room !== this.room || !body || is_edit || (this.#thread ?? parent) !== parent || (parent && !this.#hasReplies)) return;
     const content = { ...withText({ body: JSON.parse(body) as Json }), parent: parent ? String(parent) : undefined };
     const message: Message = { id, status: "pending", author: this.#client.user!, ...content, erased: false, blocked: false, reactions: [], replies: 0 };
-    this.#own.set(id, { draft, message });
+    this.#own.set(id, { draft, message: { ...message, ...outcome } });
   }
 
   #change(id: string, change: Partial<Message>): void {
@@ -135,14 +160,5 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
     }
     if (outcome.Err.name === "cancelled") return void this.#own.delete(id);
     this.#change(id, { status: "failed", error: toError(outcome.Err) });
-    for (const [old] of [...this.#own].filter(([, item]) => item.message.status === "failed").slice(0, -FAILED_MAX)) this.#own.delete(old);
-  }
-
-  #takeFailed(id: string): Draft | undefined {
-    const item = this.#own.get(id);
-    if (item?.message.status !== "failed") return undefined;
-    this.#own.delete(id);
-    this.changed();
-    return item.draft;
   }
 }
