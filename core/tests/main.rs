@@ -1,6 +1,7 @@
 //! The integration tests of core, built as one binary because each binary compiles the generic replica again.
 //! The allocation tests, which need their own allocator, and the fuzz corpus replay are separate.
 
+mod attention;
 mod clock;
 mod directory;
 mod edge;

@@ -96,7 +96,7 @@ fn reply(out: &mut Vec<u8>, method: Method, reply: &Reply<'_>) {
 fn push(out: &mut Vec<u8>, room: &str, push: Push<'_>, is_timed: bool) {
     match push {
         Push::Event(_, it) | Push::EventAfter(_, it, _) | Push::Mention(_, it, _) => {
-            message(out, it, is_timed)
+            message(out, it, is_timed);
         }
         Push::Live { seq, .. } => print(out, format_args!("* live in {room} from #{seq}")),
         Push::Resync { error: code, first } => error(out, &Refusal::at(code, first)),

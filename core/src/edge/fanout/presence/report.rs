@@ -86,7 +86,7 @@ impl Fanout<'_> {
         let subscription = self.connections.get(&connection).and_then(|client| client.cursors.of(at));
         let is_background = subscription.is_some_and(|it| it.presence.is_background);
         self.change_attendance(connection, at, name, &|it| {
-            it.add(is_background, if enters { 1 } else { -1 })
+            it.add(is_background, if enters { 1 } else { -1 });
         });
     }
 
