@@ -37,7 +37,7 @@ impl Record {
 /// Changes in the order in which they become durable. A crash thus leaves a write that moves between the outbox and
 /// the records in both, and never in neither.
 #[derive(Debug, Default)]
-pub(crate) struct Batch {
+pub(crate) struct StoreBatch {
     /// The records of the writes that fail.
     pub(crate) before: Vec<Record>,
     pub(crate) changes: Vec<Change>,
@@ -49,7 +49,7 @@ pub(crate) struct Batch {
     pub(crate) waiters: Vec<oneshot::Sender<()>>,
 }
 
-impl Batch {
+impl StoreBatch {
     pub(crate) fn of(outputs: &[Output]) -> Self {
         let change = |output: &Output| match output {
             Output::Save(write) => Some(Change::Save(write.clone())),

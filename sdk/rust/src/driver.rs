@@ -12,7 +12,7 @@ use tigerchat_protocol::client::Output;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
-use crate::batch::Batch;
+use crate::batch::StoreBatch;
 use crate::edge::Edge;
 use crate::shared::{Inner, NewToken, Shared, Turn};
 use crate::socket::{Event, FRAMES_MAX, Socket};
@@ -116,7 +116,7 @@ impl Driver {
         }
     }
 
-    async fn save(&mut self, mut batch: Batch) -> Result<(), String> {
+    async fn save(&mut self, mut batch: StoreBatch) -> Result<(), String> {
         let waiters = std::mem::take(&mut batch.waiters);
         if let Some(mut store) = self.store.take_if(|_| !batch.is_empty()) {
             let applied = spawn_blocking(move || store.apply(&batch).map(|()| store)).await;

@@ -9,7 +9,7 @@ use tigerchat_protocol::client::{Notice, Output, Session};
 use tigerchat_protocol::types::Instant;
 use tokio::sync::{Notify, oneshot, watch};
 
-use crate::batch::Batch;
+use crate::batch::StoreBatch;
 #[cfg(feature = "http")]
 use crate::http::Access;
 use crate::ledger::{FailedWrites, Ledger, ViewCopy};
@@ -70,7 +70,7 @@ pub(crate) trait Keeper: fmt::Debug + Send {
 /// What a session has produced since the driver last asked.
 pub(crate) struct Turn {
     /// It must be durable before the outputs take effect.
-    pub(crate) batch: Batch,
+    pub(crate) batch: StoreBatch,
     pub(crate) outputs: Vec<Output>,
     pub(crate) notices: Vec<Notice>,
     pub(crate) deadline: Option<Instant>,
@@ -177,7 +177,7 @@ impl Inner {
         let outputs = Vec::from_iter(std::iter::from_fn(|| self.session.poll()));
         let notices = self.session.take_notices();
         let mut turn =
-            Turn { batch: Batch::of(&outputs), outputs, notices, deadline: self.session.deadline() };
+            Turn { batch: StoreBatch::of(&outputs), outputs, notices, deadline: self.session.deadline() };
 
         if let Some(keeper) = &mut self.keeper {
             keeper.record(&mut turn, &self.listeners);

@@ -22,7 +22,7 @@ use self::failed::Failed;
 pub use self::failed::FailedWrite;
 pub(crate) use self::failed::FailedWrites;
 use self::owner::{Owner, Stamp};
-use crate::batch::Batch;
+use crate::batch::StoreBatch;
 use crate::shared::{Event, Keeper, Listeners, Turn};
 use crate::{Change, Failure, QueuedWrite, State, Ticket};
 
@@ -58,7 +58,7 @@ pub(crate) struct Ledger {
     outbox_max: usize,
     last_ticket: u64,
     /// The changes for the next turn.
-    batch: Batch,
+    batch: StoreBatch,
     /// `failed` has changed since it was last announced.
     has_news: bool,
     failed_changed: watch::Sender<()>,

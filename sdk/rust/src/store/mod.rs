@@ -8,7 +8,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 pub use self::file::FileStore;
-use crate::batch::Batch;
+use crate::batch::StoreBatch;
 use crate::{Change, QueuedWrite, Record, Ticket};
 
 impl Change {
@@ -61,7 +61,7 @@ pub(crate) struct Stores {
 }
 
 impl Stores {
-    pub(crate) fn apply(&mut self, batch: &Batch) -> io::Result<()> {
+    pub(crate) fn apply(&mut self, batch: &StoreBatch) -> io::Result<()> {
         self.put(&batch.before)?;
         if !batch.changes.is_empty() {
             self.outbox.apply(&batch.changes)?;
