@@ -47,6 +47,15 @@ func (c *Client) onInboxChange(change InboxChange) {
 	}
 	b.changed.notify()
 	c.epochs.onInboxChange(change)
+	if change.Removed && !change.Hidden {
+		c.recent.dropRoom(change.Room)
+	}
+
+	for follower := range c.roomViews {
+		if follower.room == change.Room {
+			follower.view.retryNow()
+		}
+	}
 	for inbox := range c.inboxes {
 		inbox.view.change(func() { inbox.list.apply(change) })
 	}

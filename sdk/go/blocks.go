@@ -2,6 +2,7 @@ package tigerchat
 
 import (
 	"context"
+	"maps"
 	"time"
 )
 
@@ -28,7 +29,7 @@ func (c *Client) needBlocks() {
 
 // followBlocks lists the blocks on each connection and after each change, until the client closes.
 func (c *Client) followBlocks(settle func()) {
-	for {
+	for wasPushed := false; ; {
 		conn, err := c.connection(c.ctx)
 		if err != nil {
 			return
@@ -39,23 +40,40 @@ func (c *Client) followBlocks(settle func()) {
 		timeout := time.AfterFunc(blocksTimeout, settle)
 		// After a refusal, as by a server without blocks, the last list stays.
 		if users, err := c.listBlocks(conn.ctx); err == nil {
-			c.mu.Lock()
-			c.blocks.users = users
-			for timeline := range c.timelines {
-				timeline.view.change(func() { timeline.state.setBlocked(users) })
-			}
-			for inbox := range c.inboxes {
-				inbox.view.change(func() { inbox.blocked = users })
-			}
-			c.mu.Unlock()
+			c.setBlocks(users, wasPushed)
+			wasPushed = false
 		}
 		if timeout.Stop(); conn.ctx.Err() == nil {
 			settle()
 		}
 		select {
 		case <-changed:
+			wasPushed = true
 		case <-conn.ctx.Done():
 		}
+	}
+}
+
+// setBlocks takes a new list. After a push, an equal list may hide a block that has come and gone.
+func (c *Client) setBlocks(users map[string]bool, wasPushed bool) {
+	c.recent.put(viewKey{Kind: blocksKind}, recentView{Blocked: users})
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	hasChanged := wasPushed || !maps.Equal(users, c.blocks.users)
+	c.blocks.users = users
+	for timeline := range c.timelines {
+		timeline.view.change(func() {
+			timeline.state.setBlocked(users)
+			isLoaded := timeline.state.epoch != 0 && !timeline.view.isCached
+			if hasChanged && isLoaded && timeline.state.has(FeatureAccounts) {
+				timeline.hasStaleReactions = true
+			}
+		})
+		timeline.subscription.nudge()
+	}
+	for inbox := range c.inboxes {
+		inbox.view.change(func() { inbox.blocked = users })
 	}
 }
 

@@ -2,7 +2,7 @@
 // across lost connections, failovers and restarts.
 //
 // [Dial] connects a user over WebSocket, and [NewAdmin] serves a backend over HTTP. Package backend mints tokens and
-// verifies webhooks, and package filestore keeps the outbox on disk.
+// verifies webhooks, and package filestore keeps the outbox and recent views on disk.
 package tigerchat
 
 import (
@@ -47,9 +47,16 @@ type Config struct {
 	// As is the user to connect as, for a server token. Empty means the token's own rights, so check a name that may
 	// be missing. [Admin.As] has no such case: the server refuses an empty name.
 	As string
-	// Store keeps unacknowledged messages. By default they are in memory only.
+	// User and TenantID name the account before the first connection. With User, the client shows that account's stored
+	// views and failed messages while it is offline, and a token of another account closes it with [ErrUserChanged].
+	User string
+	// Store keeps pending and failed messages, and recent views if it is a [ViewStore]. By default all are in memory.
 	Store Store
-	// OutboxLimit is the most messages that may wait, and separately the most read markers. The default is 10,000.
+	// RecentViews is the number of timelines whose last page the client keeps, with the inbox, to show them at once.
+	// The default is 20. A negative number keeps nothing.
+	RecentViews int
+	// OutboxLimit is the most messages that may be pending or failed, and separately the most read markers.
+	// The default is 10,000.
 	OutboxLimit int
 	// Pipeline is the most messages in flight to one room. The default, 1, always keeps their order. More are faster,
 	// and keep the order across lost connections, but a message that the server refuses temporarily, as a rate limit
@@ -92,6 +99,11 @@ type Client struct {
 	cancel  context.CancelCauseFunc
 	workers sync.WaitGroup
 	outbox  *outbox
+	recent  *recentViews
+	// saver outlives the workers.
+	saver sync.WaitGroup
+	// tokenReplaced signals a call of SetToken.
+	tokenReplaced chan struct{}
 
 	// mu guards the fields below, the subscriptions, and the connection's tables.
 	mu           sync.Mutex
@@ -99,6 +111,9 @@ type Client struct {
 	stateChanged notifier
 	conn         *conn
 	features     []string
+	owner        owner
+	tokens       TokenFunc
+	isBackground bool
 	// token is the last one that an edge has accepted.
 	token  string
 	epochs epochs
@@ -112,6 +127,7 @@ type Client struct {
 	blocks        blockList
 	timelines     map[*Timeline]bool
 	inboxes       map[*InboxView]bool
+	roomViews     map[*roomFollower]bool
 }
 
 // New returns a client that connects in the background, so it also starts offline. ctx limits only the loading of the
@@ -133,11 +149,20 @@ func New(ctx context.Context, config Config) (*Client, error) {
 	if config.Store == nil {
 		config.Store = new(MemoryStore)
 	}
-	stored, err := config.Store.Load(ctx)
+	stored, err := loadEntries(ctx, config.Store)
 	if err != nil {
 		return nil, fmt.Errorf("tigerchat: loading the outbox: %w", err)
 	}
+	recent, err := loadRecentViews(ctx, config)
+	if err != nil {
+		return nil, fmt.Errorf("tigerchat: loading the recent views: %w", err)
+	}
+
 	c := &Client{
+		recent:        recent,
+		tokens:        config.Token,
+		tokenReplaced: make(chan struct{}, 1),
+		roomViews:     map[*roomFollower]bool{},
 		config:        config,
 		state:         State{Status: Connecting},
 		floors:        map[uint32]uint64{},
@@ -149,7 +174,12 @@ func New(ctx context.Context, config Config) (*Client, error) {
 	c.API = API{transport: c}
 	c.ctx, c.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	c.outbox = newOutbox(c, stored)
+	if config.User != "" {
+		c.adopt(owner{config.User, config.TenantID})
+	}
+
 	c.workers.Go(c.run)
+	c.saver.Go(c.saveViews)
 	return c, nil
 }
 
@@ -170,9 +200,7 @@ func Dial(ctx context.Context, config Config) (*Client, error) {
 // [Client.Flush] first to wait for them. The error is always nil.
 func (c *Client) Close() error {
 	c.cancel(ErrClosed)
-	// After this, the outbox starts no goroutine and no caller is writing to the store.
-	c.outbox.quiesce()
-	c.workers.Wait()
+	c.saver.Wait()
 	return nil
 }
 
@@ -290,6 +318,14 @@ func edgeURLs(edges []string, scheme, route string) ([]string, error) {
 		urls[at] = parsed.String()
 	}
 	return urls, nil
+}
+
+// wakeUp signals a channel that has space for one signal.
+func wakeUp(wake chan<- struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
 }
 
 // notifier is a condition variable that works in a select. Its owner's lock guards it.

@@ -135,10 +135,7 @@ func (c *conn) send(method string, encoded json.RawMessage, done func(reply)) {
 	}
 	c.requests[c.lastID] = request{method, done}
 	c.unsent = append(c.unsent, frame)
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	wakeUp(c.wake)
 }
 
 // start sends a command once one of the slots is free. Exactly one reply arrives on the channel.
@@ -257,6 +254,7 @@ type push struct {
 	PresenceCount *PresenceCount `json:"presence_count"`
 	RoomChanged   *InboxChange   `json:"room_changed"`
 	Marker        *Marker        `json:"marker"`
+	ThreadRead    *ThreadRead    `json:"thread_read"`
 	BlocksChanged *struct{}      `json:"blocks_changed"`
 	Live          *struct {
 		Commit
@@ -336,12 +334,17 @@ func (c *conn) onPush(push *push) error {
 	case push.RoomChanged != nil:
 		push.RoomChanged.Room = push.Room
 		c.client.onInboxChange(*push.RoomChanged)
+	case push.ThreadRead != nil:
+		c.onThreadRead(push.Room, *push.ThreadRead)
 	case push.BlocksChanged != nil:
 		c.client.blocks.changed.notify()
 	default:
 		if push.Event != nil {
 			c.client.raiseFloor(push.Event.Commit)
 			c.client.epochs.learn(push.Room, push.Event.Epoch, push.Event.Seq)
+			if erased := push.Event.erasedSeq(); erased != 0 {
+				c.client.recent.erase(push.Room, erased)
+			}
 		}
 		if push.Live != nil {
 			c.client.raiseFloor(push.Live.Commit)

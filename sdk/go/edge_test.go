@@ -23,6 +23,9 @@ type fakeEdge struct {
 	socket   *websocket.Conn
 	// features are listed by the next login.
 	features []string
+	// tenant is that of the next login. token is the last one that the client has identified.
+	tenant uint32
+	token  any
 }
 
 type command struct {
@@ -50,6 +53,7 @@ func (e *fakeEdge) start(config Config) *Client {
 	if config.Token == nil {
 		config.Token = StaticToken("token")
 	}
+	e.token = nil
 	client := must(New(e.ctx, config))
 	e.t.Cleanup(func() { client.Close() })
 	return client
@@ -80,6 +84,10 @@ func (e *fakeEdge) login(user, cluster string) command {
 	e.reply(login, fmt.Sprintf(`{"user":%q,"cluster":%q,"ping_ms":600000,"server_time":"%d",
 		"limits":{"frame":65536,"body":16384,"inflight":8,"questions":2,"rooms":200},"features":%s}`,
 		user, cluster, time.Now().UnixMilli(), must(json.Marshal(e.features))))
+	if token := login.members["token"]; token != e.token {
+		e.token = token
+		e.reply(e.expect("whoami"), fmt.Sprintf(`{"user":%q,"tenant":%d}`, user, e.tenant))
+	}
 	return login
 }
 

@@ -17,7 +17,8 @@ var (
 	ErrOutboxFull = errors.New("tigerchat: the outbox is full")
 	// ErrChainBroken means that an entry does not match its room's hash chain.
 	ErrChainBroken = errors.New("tigerchat: the hash chain is broken")
-	// ErrUserChanged means that the token callback returned a token of another user.
+	// ErrUserChanged means that the token callback returned a token of another user or tenant. It is also the
+	// outcome of another user's message in [Client.Recovered], which stays in the store.
 	ErrUserChanged = errors.New("tigerchat: the new token belongs to another user")
 	// ErrLoggedOut is for a [TokenFunc] to return when the user has logged out. It closes the client.
 	ErrLoggedOut = errors.New("tigerchat: the user has logged out")
@@ -25,7 +26,7 @@ var (
 	ErrCanceled = errors.New("tigerchat: the message was canceled")
 	// ErrNotCancelable means that a message may have been stored, or is no longer in the outbox.
 	ErrNotCancelable = errors.New("tigerchat: the message can no longer be canceled")
-	// ErrNotFailed means that a timeline has no failed message with the given id.
+	// ErrNotFailed means that no failed entry has the given id.
 	ErrNotFailed = errors.New("tigerchat: no failed message has this id")
 	// ErrNoDeletion means that a user's deletion was never requested, or that its result has expired.
 	ErrNoDeletion = errors.New("tigerchat: the server knows no deletion of this user")

@@ -33,6 +33,8 @@ type InboxSnapshot struct {
 	// Unread and Mentions are sums over all rooms, loaded or not, except hidden and silenced ones.
 	Unread, Mentions int
 	HasMore          bool
+	// Cached means that this is a recent copy, which the first listing replaces.
+	Cached bool
 }
 
 // InboxView is the live list of the user's rooms. It is safe for concurrent use.
@@ -79,7 +81,7 @@ func (i *InboxView) snapshot() InboxSnapshot {
 	for at, item := range rooms {
 		rooms[at].LastBlocked = item.Last != nil && i.blocked[item.Last.Author]
 	}
-	return InboxSnapshot{i.view.status, i.view.err, rooms, i.list.unread, i.list.mentions, i.list.hasMore}
+	return InboxSnapshot{i.view.status, i.view.err, rooms, i.list.unread, i.list.mentions, i.list.hasMore, i.view.isCached}
 }
 
 func (i *InboxView) register(isOpen bool) {
@@ -87,8 +89,31 @@ func (i *InboxView) register(isOpen bool) {
 		i.client.inboxes[i] = true
 		i.client.needBlocks()
 		i.blocked = i.client.blocks.users
+		i.restore()
 	} else {
 		delete(i.client.inboxes, i)
+	}
+}
+
+// restore starts with the recent copy, if there is one.
+func (i *InboxView) restore() {
+	if page := i.client.recent.get(viewKey{Kind: inboxKind}).Inbox; page != nil && !i.list.isHidden {
+		i.list.endListing([]InboxPage{*page})
+		i.view.showCached()
+	}
+}
+
+// keep makes the first page the recent copy.
+func (i *InboxView) keep() {
+	var page *InboxPage
+	i.view.locked(func() {
+		if l := &i.list; i.view.status == ViewReady && !i.view.isCached && !l.isHidden {
+			rooms := slices.Clone(l.rooms[:min(len(l.rooms), l.pageSize)])
+			page = &InboxPage{Rooms: rooms, Unread: l.unread, Mentions: l.mentions, More: l.hasMore || len(rooms) < len(l.rooms)}
+		}
+	})
+	if page != nil {
+		i.client.recent.put(viewKey{Kind: inboxKind}, recentView{Inbox: page})
 	}
 }
 
@@ -97,7 +122,9 @@ func (i *InboxView) clear() {
 }
 
 func (i *InboxView) follow(ctx context.Context) error {
+	defer i.keep()
 	for isStale := range snapshots(ctx, &i.view, func() bool { return i.list.isStale }) {
+		i.keep()
 		if !isStale {
 			continue
 		}
@@ -117,8 +144,9 @@ func (i *InboxView) follow(ctx context.Context) error {
 		}
 		i.view.change(func() {
 			i.list.endListing(pages)
-			i.view.status, i.view.err = ViewReady, nil
+			i.view.setStatus(ViewReady, nil)
 		})
+		i.keep()
 		i.view.pauses = backoff{}
 		if sleep(ctx, inboxPause*time.Duration(len(pages))) != nil {
 			break
@@ -224,11 +252,16 @@ func (l *inboxList) apply(change InboxChange) {
 	}
 	item.Head, item.Role, item.Read = change.Head, change.Role, change.Read
 	item.Unread, item.Mentions, item.Silenced = change.Unread, change.Mentions, change.Silenced
+	item.Notify = change.Notify
+	item.FirstMention = change.FirstMention
 	l.count(item, 1)
 }
 
 func (l *inboxList) count(item *InboxRoom, sign int) {
 	if !item.Silenced {
-		l.unread, l.mentions = max(l.unread+sign*item.Unread, 0), max(l.mentions+sign*item.Mentions, 0)
+		l.mentions = max(l.mentions+sign*item.Mentions, 0)
+	}
+	if !item.Silenced && item.Notify != NotifyMentions {
+		l.unread = max(l.unread+sign*item.Unread, 0)
 	}
 }

@@ -1,6 +1,7 @@
 package tigerchat
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,10 +27,19 @@ type lane struct {
 	pauses backoff
 }
 
-// laneID gives a room's read markers their own lane, so that they and its messages never wait for each other.
+// laneID gives a room's read markers and changes their own lanes, so that they and its messages never wait for each other.
 type laneID struct {
 	room      string
 	isMarkers bool
+	isChanges bool
+}
+
+func (l *lane) windowMax() int {
+	if l.isChanges {
+		// A change that is overtaken would undo the later one.
+		return 1
+	}
+	return l.outbox.client.config.Pipeline
 }
 
 type attempt struct {
@@ -115,27 +125,36 @@ func (l *lane) send(conn *conn) (failed []attempt, err error) {
 // sendOn sends an entry, with its epoch if the edge checks that.
 func (p *Pending) sendOn(conn *conn) (<-chan reply, error) {
 	message := p.message
+	method := cmp.Or(string(message.Method), "publish")
 	to := target{room: message.Room, needsFeature: message.Mentions != nil}
 	if epoch := message.epoch(); epoch != nil && conn.has(FeatureConditions) {
 		message.Epoch, to.epoch, to.needsFeature = epoch, *epoch, true
 	} else if message.Epoch != nil {
-		return nil, conditionsUnsupported("publish")
+		return nil, conditionsUnsupported(method)
 	}
 	switch {
 	case message.Mentions != nil && !conn.has(FeaturePeople):
-		return nil, featureUnsupported(FeaturePeople, "publish")
+		return nil, featureUnsupported(FeaturePeople, method)
+	case message.MentionRoom && !conn.has(FeatureAttention):
+		return nil, featureUnsupported(FeatureAttention, method)
+	case message.Method != "":
+		return conn.start(context.Background(), conn.callSlots, method, to, message.wire())
 	case !message.isMarker():
 		return conn.start(context.Background(), conn.publishSlots, "publish", to, message.wire())
 	case message.Read == 0:
 		return nil, ErrMalformed.because("the store has kept neither Body nor Read")
+	case message.Parent != 0 && !conn.has(FeatureAttention):
+		// An earlier server would mark the whole room.
+		return nil, featureUnsupported(FeatureAttention, "read")
 	case p.toHeadOn == conn:
 		message.Read = 0
 	}
 	return conn.start(context.Background(), conn.callSlots, "read", to, struct {
-		Room  string  `json:"room"`
-		Seq   uint64  `json:"seq,string,omitzero"`
-		Epoch *uint64 `json:"epoch,string,omitzero"`
-	}{message.Room, message.Read, message.Epoch})
+		Room   string  `json:"room"`
+		Seq    uint64  `json:"seq,string,omitzero"`
+		Epoch  *uint64 `json:"epoch,string,omitzero"`
+		Thread uint64  `json:"thread,string,omitzero"`
+	}{message.Room, message.Read, message.Epoch, message.Parent})
 }
 
 // settle finishes a message if the answer is its outcome.
@@ -148,7 +167,7 @@ func (l *lane) settle(pending *Pending, answer reply) bool {
 			err = json.Unmarshal(answer.result, &pending.marker)
 		}
 		l.outbox.finish(pending, receipt, err)
-		l.window, l.pauses = min(l.window+1, l.outbox.client.config.Pipeline), backoff{}
+		l.window, l.pauses = min(l.window+1, l.windowMax()), backoff{}
 	case refusal.Temporary, refusal.Code == ErrKeyTooOld, refusal.Code == ErrKeyFromFuture:
 		pending.uncertain = pending.uncertain || refusal.mayHaveCommitted()
 		return false
@@ -227,9 +246,10 @@ func (l *lane) resolveKey(pending *Pending, refusal *Error) (isFinished bool, er
 }
 
 func (l *lane) setKey(pending *Pending, key string) error {
-	client, message := l.outbox.client, pending.message
+	client := l.outbox.client
+	message := pending.message.ownedBy(client.knownOwner())
 	message.Key = key
-	if err := client.config.Store.Put(client.ctx, message); err != nil {
+	if err := l.outbox.put(client.ctx, storedEntry{Message: message}); err != nil {
 		return fmt.Errorf("storing a message's key: %w", err)
 	}
 	l.outbox.mu.Lock()

@@ -32,7 +32,7 @@ func (c *Client) MarkAllRead(ctx context.Context, room string) (ReadMarker, erro
 }
 
 func (c *Client) mark(ctx context.Context, marker Message, toHeadOn *conn) (ReadMarker, error) {
-	pending, err := c.outbox.enqueue(ctx, marker, toHeadOn)
+	pending, err := c.outbox.enqueue(ctx, &Pending{message: marker, toHeadOn: toHeadOn})
 	if err != nil {
 		return ReadMarker{}, err
 	}
@@ -44,10 +44,16 @@ type PendingMarker struct{ pending *Pending }
 
 // EnqueueRead is like [Client.MarkRead], but returns when the marker is in the outbox's store. seq must not be zero.
 func (c *Client) EnqueueRead(ctx context.Context, room string, seq uint64) (*PendingMarker, error) {
+	return c.EnqueueThreadRead(ctx, room, 0, seq)
+}
+
+// EnqueueThreadRead is [Client.EnqueueRead] for the replies to the message thread. seq is a reply's [Event.Seq]. It
+// needs [FeatureAttention].
+func (c *Client) EnqueueThreadRead(ctx context.Context, room string, thread, seq uint64) (*PendingMarker, error) {
 	if seq == 0 {
 		return nil, ErrMalformed.because("the seq of a read marker must be at least 1")
 	}
-	pending, err := c.outbox.enqueue(ctx, Message{Room: room, Read: seq, KnownEpoch: c.knownEpoch(room)}, nil)
+	pending, err := c.enqueue(ctx, Message{Room: room, Read: seq, Parent: thread})
 	if err != nil {
 		return nil, err
 	}
@@ -77,12 +83,30 @@ func (p *Pending) includes(marker Message) bool {
 func (o *outbox) mergeMarkers(latest *Pending) {
 	marker := latest.Message()
 	isIncluded := func(p *Pending) bool {
-		return p != latest && p.message.Read <= marker.Read && p.message.KnownEpoch == marker.KnownEpoch
+		old := p.message
+		isSameMarker := old.Parent == marker.Parent && old.KnownEpoch == marker.KnownEpoch
+		return p != latest && isSameMarker && old.Read <= marker.Read && (old.User == "" || old.owner() == marker.owner())
 	}
 	for _, old := range o.withdraw(marker.lane(), isIncluded) {
 		old.replacedBy = latest
 		o.finish(old, Receipt{}, nil)
 	}
+}
+
+// ThreadRead says that the user has read the replies to the message Thread up to Seq, which leaves Unread of them.
+type ThreadRead struct {
+	Thread uint64 `json:"thread,string"`
+	Seq    uint64 `json:"seq,string"`
+	Unread int    `json:"unread"`
+}
+
+func (c *conn) onThreadRead(room string, read ThreadRead) {
+	for _, s := range c.client.subscriptions[room] {
+		if s.options.ThreadReads && !s.isFull {
+			s.enqueue(read)
+		}
+	}
+	c.reconcile(room)
 }
 
 // Marker is a read receipt: another member has read the room up to Seq. A slow reader gets only each user's latest. It

@@ -3,140 +3,11 @@ package tigerchat
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"iter"
-	"maps"
 	"slices"
 	"sync"
 )
-
-// Message is an outbox entry as a [Store] keeps it: a message, or a read marker.
-type Message struct {
-	// ID rises in the order in which the messages were enqueued.
-	ID   uint64 `json:"id,string"`
-	Room string `json:"room"`
-	// Body is JSON text. A store must keep its exact bytes.
-	Body string `json:"body"`
-	// Key is the idempotency key. It is empty only if the message was never sent.
-	Key       string  `json:"key,omitzero"`
-	Parent    uint64  `json:"parent,string,omitzero"`
-	ExpectSeq *uint64 `json:"expect_seq,string,omitzero"`
-	// Epoch is the condition of [ExpectEpoch].
-	Epoch *uint64 `json:"epoch,string,omitzero"`
-	// KnownEpoch is the room's epoch if the client knew it when the message was enqueued. Unlike Epoch, it is left out
-	// for a server that cannot check it.
-	KnownEpoch uint64 `json:"known_epoch,string,omitzero"`
-	// Mentions are the users of [Mention]. The pointer keeps the type comparable.
-	Mentions *[]string `json:"mentions,omitzero"`
-	// Read is the position of a read marker, which has neither Body nor Key.
-	Read uint64 `json:"read,string,omitzero"`
-	// Attachments are the ids of the files of [Attach].
-	Attachments *[]string `json:"attachments,omitzero"`
-}
-
-// isMarker does not depend on Read, so that a marker never becomes a message in a store that drops that field.
-func (m Message) isMarker() bool { return m.Body == "" }
-
-func (m Message) lane() laneID { return laneID{m.Room, m.isMarker()} }
-
-// Store keeps one user's unacknowledged messages, for one client at a time. It must be safe for concurrent use.
-// An error in Put during [Client.Enqueue] goes to that caller. Any later error closes the client.
-type Store interface {
-	// Load returns all messages, in any order.
-	Load(ctx context.Context) ([]Message, error)
-	// Put adds a message, or replaces the one with its ID. A durable store returns only when that is on disk.
-	Put(ctx context.Context, message Message) error
-	Delete(ctx context.Context, id uint64) error
-}
-
-// MemoryStore is a [Store] that outlives a client, but not the process. The zero value is ready to use.
-type MemoryStore struct {
-	mu       sync.Mutex
-	messages map[uint64]Message
-}
-
-// Load implements [Store].
-func (s *MemoryStore) Load(context.Context) ([]Message, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Collect(maps.Values(s.messages)), nil
-}
-
-// Put implements [Store].
-func (s *MemoryStore) Put(_ context.Context, message Message) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.messages == nil {
-		s.messages = map[uint64]Message{}
-	}
-	s.messages[message.ID] = message
-	return nil
-}
-
-// Delete implements [Store].
-func (s *MemoryStore) Delete(_ context.Context, id uint64) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.messages, id)
-	return nil
-}
-
-// PublishOption adds a condition, a parent, mentions or files to a message.
-type PublishOption func(*Message)
-
-// ReplyTo makes the message a reply in the thread of message seq.
-func ReplyTo(seq uint64) PublishOption { return func(m *Message) { m.Parent = seq } }
-
-// Mention notifies up to 50 users. The message fails with [ErrUnsupported] if the server lacks [FeaturePeople].
-func Mention(users ...string) PublishOption {
-	return func(m *Message) {
-		if len(users) > 0 {
-			m.Mentions = new(slices.Concat(*cmp.Or(m.Mentions, new([]string)), users))
-		}
-	}
-}
-
-// ExpectSeq stores the message only if the room's head is seq. Otherwise it fails with [ErrExpectationFailed].
-func ExpectSeq(seq uint64) PublishOption { return func(m *Message) { m.ExpectSeq = &seq } }
-
-// ExpectEpoch stores the message only if the room has this epoch. Otherwise it fails with [ErrEpochMismatch], or with
-// [ErrUnsupported] if the server lacks [FeatureConditions].
-func ExpectEpoch(epoch uint64) PublishOption { return func(m *Message) { m.Epoch = &epoch } }
-
-// epoch returns the epoch of the room that the message is for, or nil.
-func (m Message) epoch() *uint64 {
-	if m.Epoch == nil && m.KnownEpoch != 0 {
-		return &m.KnownEpoch
-	}
-	return m.Epoch
-}
-
-func newMessage(room string, body any, options []PublishOption) (Message, error) {
-	encoded, err := encode(body)
-	message := Message{Room: room, Body: string(encoded)}
-	for _, option := range options {
-		option(&message)
-	}
-	if err == nil && message.Attachments != nil && message.Body[0] != '{' {
-		err = errBodyTakesNoFiles()
-	}
-	return message, err
-}
-
-// wire returns the parameters of publish.
-func (m Message) wire() any {
-	return struct {
-		Room        string          `json:"room"`
-		Key         string          `json:"key,omitzero"`
-		Parent      uint64          `json:"parent,string,omitzero"`
-		ExpectSeq   *uint64         `json:"expect_seq,string,omitzero"`
-		Epoch       *uint64         `json:"epoch,string,omitzero"`
-		Mentions    *[]string       `json:"mentions,omitzero"`
-		Attachments *[]string       `json:"attachments,omitzero"`
-		Body        json.RawMessage `json:"body"`
-	}{m.Room, m.Key, m.Parent, m.ExpectSeq, m.Epoch, m.Mentions, m.Attachments, json.RawMessage(m.Body)}
-}
 
 // Pending is a message in the outbox.
 type Pending struct {
@@ -146,6 +17,8 @@ type Pending struct {
 	// uncertain is whether an attempt under the current key may have been stored.
 	uncertain bool
 	newKeys   int
+	// hasCaller means that the application holds this Pending, and so learns of a failure.
+	hasCaller bool
 	// delay is the last temporary refusal. The outbox's lock guards it, and changed.
 	delay   *Error
 	changed notifier
@@ -212,7 +85,7 @@ func (p *Pending) Cancel(ctx context.Context) error {
 	if len(o.withdraw(message.lane(), func(queued *Pending) bool { return queued == p && !p.uncertain })) == 0 {
 		return ErrNotCancelable
 	}
-	if err := o.unstore(p); err != nil {
+	if err := o.unstore(message.ID); err != nil {
 		// The next client will send it, so it must not be reported as canceled.
 		o.client.fail(err)
 		return context.Cause(o.client.ctx)
@@ -240,15 +113,23 @@ func (c *Client) Enqueue(ctx context.Context, room string, body any, options ...
 	if err != nil {
 		return nil, err
 	}
-	message.KnownEpoch = c.knownEpoch(room)
-	return c.outbox.enqueue(ctx, message, nil)
+	return c.enqueue(ctx, message)
 }
 
-// Recovered returns the messages that were in the store when the client started, oldest first. The client sends them
-// by itself; use this to show them, or to learn their outcomes.
-func (c *Client) Recovered() []*Pending { return slices.Clone(c.outbox.recovered) }
+func (c *Client) enqueue(ctx context.Context, message Message) (*Pending, error) {
+	message.KnownEpoch = c.knownEpoch(message.Room)
+	return c.outbox.enqueue(ctx, &Pending{message: message, hasCaller: true})
+}
 
-// Flush waits until the outbox has neither messages nor read markers.
+// Recovered returns the pending messages that were in the store when the client started, oldest first. The client sends them
+// by itself; use this to show them, or to learn their outcomes.
+func (c *Client) Recovered() []*Pending {
+	c.outbox.mu.Lock()
+	defer c.outbox.mu.Unlock()
+	return slices.Clone(c.outbox.recovered)
+}
+
+// Flush waits until the outbox has nothing left to send. Failed entries do not count.
 func (c *Client) Flush(ctx context.Context) error {
 	for {
 		c.outbox.mu.Lock()
@@ -265,18 +146,25 @@ func (c *Client) Flush(ctx context.Context) error {
 
 // outbox has one lane for each room with messages, so that a room in slow mode does not hold up the others.
 type outbox struct {
-	client    *Client
-	recovered []*Pending
+	client *Client
 	// turn is a lock that is held while a message is enqueued, so that the store's order is the order of sending.
 	turn   chan struct{}
 	lastID uint64
 
-	mu    sync.Mutex
-	lanes map[laneID]*lane
+	mu        sync.Mutex
+	lanes     map[laneID]*lane
+	recovered []*Pending
 	// messages and markers have the entries without an outcome, by their ID.
 	messages, markers map[uint64]*Pending
 	emptied           notifier
 	watchers          map[*outboxWatcher]bool
+
+	// failed has the user's refused entries by their ID, and reported the IDs of those with IsReported, oldest first.
+	failed        map[uint64]storedEntry
+	reported      []uint64
+	failedChanged notifier
+	// unclaimed has the store's failed entries until the client knows its user.
+	unclaimed []storedEntry
 }
 
 // outboxChange is the new state of a message.
@@ -285,22 +173,39 @@ type outboxChange struct {
 	status  MessageStatus
 	receipt Receipt
 	err     error
+	// isNew marks the first report of an entry to a watcher.
+	isNew bool
 }
+
+func (c outboxChange) asNew() outboxChange {
+	c.isNew = true
+	return c
+}
+
+// isWithdrawn reports whether the entry has left the outbox without an answer from the server.
+func (c outboxChange) isWithdrawn() bool { return c.err == ErrCanceled || c.err == ErrUserChanged }
 
 type outboxWatcher struct {
 	room     string
 	onChange func(outboxChange)
 }
 
-func newOutbox(client *Client, stored []Message) *outbox {
+func newOutbox(client *Client, stored []storedEntry) *outbox {
 	o := &outbox{
-		client: client, turn: make(chan struct{}, 1), lanes: map[laneID]*lane{},
+		client: client, turn: make(chan struct{}, 1), lanes: map[laneID]*lane{}, failed: map[uint64]storedEntry{},
 		messages: map[uint64]*Pending{}, markers: map[uint64]*Pending{}, watchers: map[*outboxWatcher]bool{},
 	}
-	byID := func(a, b Message) int { return cmp.Compare(a.ID, b.ID) }
-	for _, message := range slices.SortedFunc(slices.Values(stored), byID) {
-		o.lastID = message.ID
-		if pending := o.add(message, message.Key != "", nil); !message.isMarker() {
+
+	for _, entry := range stored {
+		o.lastID = entry.ID
+		if entry.Failure != nil {
+			o.unclaimed = append(o.unclaimed, entry)
+			continue
+		}
+
+		pending := &Pending{message: entry.Message, uncertain: entry.Key != ""}
+		o.add(pending)
+		if !entry.isMarker() && entry.Method == "" {
 			o.recovered = append(o.recovered, pending)
 		}
 	}
@@ -336,52 +241,81 @@ func (o *outbox) quiesce() {
 	o.endTurn()
 }
 
-func (o *outbox) enqueue(ctx context.Context, message Message, toHeadOn *conn) (*Pending, error) {
+// enqueue stores a new entry, and starts to send it.
+func (o *outbox) enqueue(ctx context.Context, pending *Pending) (*Pending, error) {
 	if err := o.takeTurn(ctx); err != nil {
 		return nil, err
 	}
 	defer o.endTurn()
-	o.mu.Lock()
-	size, isIdle := len(o.tableOf(message)), o.lanes[message.lane()] == nil
-	o.mu.Unlock()
-	if size >= o.client.config.OutboxLimit {
+
+	if o.isFullFor(pending.message) {
 		return nil, ErrOutboxFull
 	}
-	// A message that has to wait gets its key later, so that the key is not old by the time that it is sent.
-	conn, _ := o.client.current()
-	if conn != nil && isIdle && !message.isMarker() {
-		message.Key = newKey(conn.now())
+	if err := o.storeNew(ctx, pending); err != nil {
+		return nil, err
 	}
-	o.lastID++
-	message.ID = o.lastID
-	if err := o.client.config.Store.Put(ctx, message); err != nil {
-		return nil, fmt.Errorf("tigerchat: storing the message: %w", err)
-	}
-	pending := o.add(message, false, toHeadOn)
-	if conn == nil && message.isMarker() {
+
+	isMarker := pending.message.isMarker()
+	o.add(pending)
+	if conn, _ := o.client.current(); conn == nil && isMarker {
 		o.mergeMarkers(pending)
 	}
 	return pending, nil
 }
 
-func (o *outbox) add(message Message, uncertain bool, toHeadOn *conn) *Pending {
-	pending := &Pending{outbox: o, message: message, uncertain: uncertain, toHeadOn: toHeadOn, done: make(chan struct{})}
+func (o *outbox) isFullFor(message Message) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	size := len(o.tableOf(message))
+	if !message.isMarker() {
+		size += len(o.failed) - len(o.reported)
+	}
+	return size >= o.client.config.OutboxLimit
+}
+
+// storeNew gives an entry its ID, and writes it. The caller has the turn.
+func (o *outbox) storeNew(ctx context.Context, pending *Pending) error {
+	message := pending.message.ownedBy(o.client.knownOwner())
+	o.mu.Lock()
+	isIdle := o.lanes[message.lane()] == nil
+	o.mu.Unlock()
+
+	// A message that has to wait gets its key later, so that the key is not old by the time that it is sent.
+	if conn, _ := o.client.current(); conn != nil && isIdle && !message.isMarker() && message.Key == "" {
+		message.Key = newKey(conn.now())
+	}
+	o.lastID++
+	message.ID = o.lastID
+	pending.message = message
+
+	if err := o.put(ctx, storedEntry{Message: message}); err != nil {
+		return fmt.Errorf("tigerchat: storing the message: %w", err)
+	}
+	return nil
+}
+
+func (o *outbox) put(ctx context.Context, entry storedEntry) error {
+	return o.client.config.Store.Put(ctx, entry.wrap())
+}
+
+func (o *outbox) add(pending *Pending) {
+	message := pending.message
+	pending.outbox = o
+	pending.done = make(chan struct{})
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.tableOf(message)[message.ID] = pending
 	l := o.lanes[message.lane()]
 	if l == nil {
-		l = &lane{outbox: o, laneID: message.lane(), window: o.client.config.Pipeline, wake: make(chan struct{}, 1)}
+		l = &lane{outbox: o, laneID: message.lane(), wake: make(chan struct{}, 1)}
+		l.window = l.windowMax()
 		o.lanes[l.laneID] = l
 		o.client.workers.Go(l.run)
 	}
 	l.queue = append(l.queue, pending)
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
-	o.announce(pending)
-	return pending
+	wakeUp(l.wake)
+	o.broadcast(pending.state().asNew())
 }
 
 // withdraw takes the matching entries that are not in flight away from their lane.
@@ -400,17 +334,22 @@ func (o *outbox) withdraw(id laneID, matches func(*Pending) bool) (taken []*Pend
 	return taken
 }
 
-// finish removes a message from the store, and then reports its outcome.
+// finish records an outcome in the store, and then reports it.
 func (o *outbox) finish(p *Pending, receipt Receipt, err error) {
-	if failure := o.unstore(p); failure != nil {
+	if err != nil && !p.message.isMarker() {
+		o.refuse(p, err)
+		return
+	}
+
+	if failure := o.unstore(p.message.ID); failure != nil {
 		defer o.client.fail(failure)
 	}
 	o.report(p, receipt, err)
 }
 
-func (o *outbox) unstore(p *Pending) error {
-	// Also while the client closes, or the next one would send a message that was reported as refused.
-	if err := o.client.config.Store.Delete(context.WithoutCancel(o.client.ctx), p.message.ID); err != nil {
+func (o *outbox) unstore(id uint64) error {
+	// Also while the client closes, or the next one would send a message that was reported as canceled.
+	if err := o.client.config.Store.Delete(context.WithoutCancel(o.client.ctx), id); err != nil {
 		return fmt.Errorf("removing a message from the outbox: %w", err)
 	}
 	return nil
@@ -419,6 +358,10 @@ func (o *outbox) unstore(p *Pending) error {
 func (o *outbox) report(p *Pending, receipt Receipt, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.reportLocked(p, receipt, err)
+}
+
+func (o *outbox) reportLocked(p *Pending, receipt Receipt, err error) {
 	p.receipt, p.err = receipt, err
 	delete(o.tableOf(p.message), p.message.ID)
 	o.announce(p)
@@ -428,16 +371,22 @@ func (o *outbox) report(p *Pending, receipt Receipt, err error) {
 	}
 }
 
-// watch reports a room's pending messages, and then their changes until stop is called. onChange runs with the
+// watch reports a room's pending and failed entries, and then their changes until stop is called. onChange runs with the
 // outbox's lock held, and learns of a key before that is sent.
 func (o *outbox) watch(room string, onChange func(outboxChange)) (stop func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, id := range slices.Sorted(maps.Keys(o.messages)) {
-		if p := o.messages[id]; p.message.Room == room {
-			onChange(p.state())
+	for _, entry := range o.failed {
+		if entry.Room == room {
+			onChange(entry.asFailed())
 		}
 	}
+	for _, p := range inOrder(o.messages) {
+		if p.message.Room == room {
+			onChange(p.state().asNew())
+		}
+	}
+
 	watcher := &outboxWatcher{room, onChange}
 	o.watchers[watcher] = true
 	return func() {
@@ -447,18 +396,22 @@ func (o *outbox) watch(room string, onChange func(outboxChange)) (stop func()) {
 	}
 }
 
-// announce and state need the outbox's lock.
+// announce, broadcast and state need the outbox's lock.
 func (o *outbox) announce(p *Pending) {
 	p.changed.notify()
+	o.broadcast(p.state())
+}
+
+func (o *outbox) broadcast(change outboxChange) {
 	for watcher := range o.watchers {
-		if watcher.room == p.message.Room && !p.message.isMarker() {
-			watcher.onChange(p.state())
+		if watcher.room == change.message.Room && !change.message.isMarker() {
+			watcher.onChange(change)
 		}
 	}
 }
 
 func (p *Pending) state() outboxChange {
-	change := outboxChange{p.message, MessagePending, p.receipt, p.err}
+	change := outboxChange{message: p.message, status: MessagePending, receipt: p.receipt, err: p.err}
 	switch {
 	case p.err != nil:
 		change.status = MessageFailed
@@ -468,14 +421,4 @@ func (p *Pending) state() outboxChange {
 		change.err = p.delay
 	}
 	return change
-}
-
-func (o *outbox) cancel(ctx context.Context, id uint64) error {
-	o.mu.Lock()
-	pending := o.messages[id]
-	o.mu.Unlock()
-	if pending == nil {
-		return ErrNotCancelable
-	}
-	return pending.Cancel(ctx)
 }

@@ -95,8 +95,8 @@ func (c *Client) judge(err error, keys *credentials) {
 		status == closeTokenExpired, status == closeUnauthenticated:
 		*keys = credentials{refusals: keys.refusals + 1}
 		// A callback that has worked before is probably returning an error page or a cached token, and will recover.
-		mayRecover := c.State().Session.User != "" && !c.config.Token.isStatic()
-		if keys.refusals >= refusedTokensMax && !mayRecover {
+		mayRecover := c.State().Session.User != "" && !c.tokenFunc().isStatic()
+		if keys.refusals >= refusedTokensMax && !mayRecover && len(c.tokenReplaced) == 0 {
 			c.fail(err)
 		}
 	case errors.Is(err, ErrClusterReplaced) && errors.As(err, &refusal):
@@ -129,10 +129,36 @@ func (c *Client) onReplaced(by *Replacement) {
 	}
 }
 
+// SetToken replaces [Config.Token], and renews the login with it. The outbox, subscriptions and views stay. A token of
+// another user closes the client with [ErrUserChanged]. token must not be nil.
+func (c *Client) SetToken(token TokenFunc) {
+	if token == nil {
+		panic("tigerchat: SetToken needs a TokenFunc")
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.tokens = token
+	wakeUp(c.tokenReplaced)
+}
+
+func (c *Client) tokenFunc() TokenFunc {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.tokens
+}
+
+// explain replaces the loss of a reply during the login with the reason for which the connection has ended.
+func (c *conn) explain(err error) error {
+	if c.ctx.Err() != nil && errors.Is(err, ErrOutcomeUnknown) {
+		return context.Cause(c.ctx)
+	}
+	return err
+}
+
 func (c *Client) fetchToken(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	token, err := c.config.Token(ctx)
+	token, err := c.tokenFunc()(ctx)
 	if errors.Is(err, ErrLoggedOut) {
 		c.fail(err)
 	}
@@ -149,6 +175,11 @@ func (c *Client) fetchToken(ctx context.Context) (string, error) {
 
 // connect dials and logs in. If the login fails it returns the connection too, for the caller to close.
 func (c *Client) connect(edge string, keys *credentials) (*conn, error) {
+	select {
+	case <-c.tokenReplaced:
+		*keys = credentials{}
+	default:
+	}
 	if keys.token == "" || !keys.renewAt.IsZero() && time.Now().After(keys.renewAt) {
 		token, err := c.fetchToken(c.ctx)
 		if err != nil {
@@ -163,7 +194,6 @@ func (c *Client) connect(edge string, keys *credentials) (*conn, error) {
 		return nil, err
 	}
 	c.mu.Lock()
-	user := c.state.Session.User
 	c.badges.logins++
 	login := object{"token": keys.token, "floors": maps.Clone(c.floors)}
 	if c.cluster != "" {
@@ -174,11 +204,8 @@ func (c *Client) connect(edge string, keys *credentials) (*conn, error) {
 		login["as"] = c.config.As
 	}
 	raw, err := conn.roundTrip(ctx, nil, "connect", target{}, login)
-	if conn.ctx.Err() != nil && errors.Is(err, ErrOutcomeUnknown) {
-		err = context.Cause(conn.ctx)
-	}
 	if err != nil {
-		return conn, err
+		return conn, conn.explain(err)
 	}
 	var session struct {
 		Session
@@ -188,11 +215,10 @@ func (c *Client) connect(edge string, keys *credentials) (*conn, error) {
 	if err := json.Unmarshal(raw, &session); err != nil {
 		return conn, fmt.Errorf("decoding the reply to connect: %w", err)
 	}
-	// Keys belong to a user, so another user would send the outbox a second time.
-	if user != "" && user != session.User {
-		return conn, fmt.Errorf("%w: %q instead of %q", ErrUserChanged, session.User, user)
-	}
 	conn.begin(session.Session, session.Features)
+	if err := c.identify(ctx, conn, keys.token); err != nil {
+		return conn, err
+	}
 	keys.accept(keys.token, session.ExpiresAt.Time().Sub(conn.now()), session.ExpiresAt != 0)
 	return conn, nil
 }
@@ -207,8 +233,14 @@ func (c *Client) serve(conn *conn, edge string, keys *credentials) error {
 	}
 	conn.refreshBadges()
 	for timeline := range c.timelines {
-		timeline.view.change(func() { timeline.state.setUser(conn.session.User) })
+		timeline.view.change(func() {
+			timeline.state.setUser(conn.session.User)
+			timeline.state.features = conn.features
+		})
 		timeline.view.retryNow()
+	}
+	for follower := range c.roomViews {
+		follower.view.retryNow()
 	}
 	for inbox := range c.inboxes {
 		inbox.view.change(func() { inbox.list.isStale = true })
@@ -226,22 +258,53 @@ func (c *Client) serve(conn *conn, edge string, keys *credentials) error {
 // refresh renews the token until the connection ends. If it keeps failing, the edge ends the connection at the expiry.
 func (c *Client) refresh(conn *conn, keys *credentials) {
 	var pauses backoff
-	for pause := time.Until(keys.renewAt); !keys.renewAt.IsZero() && sleep(conn.ctx, pause) == nil; {
-		pause = max(pauses.next(), refreshPauseMin)
-		token, err := c.fetchToken(conn.ctx)
-		if err != nil {
-			continue
+	for pause := time.Until(keys.renewAt); ; {
+		var due <-chan time.Time
+		if !keys.renewAt.IsZero() {
+			due = time.After(pause)
 		}
-		var identity Identity
-		raw, err := conn.roundTrip(conn.ctx, nil, "refresh", target{}, object{"token": token})
-		if err == nil && json.Unmarshal(raw, &identity) == nil {
-			keys.accept(token, identity.ExpiresAt.Time().Sub(conn.now()), identity.ExpiresAt != 0)
-			c.mu.Lock()
-			c.token = token
-			c.mu.Unlock()
-			pause, pauses = time.Until(keys.renewAt), backoff{}
-		} else if refusal, ok := errors.AsType[*Error](err); ok {
-			pause = max(pause, refusal.retryAfter())
+		select {
+		case <-due:
+		case <-c.tokenReplaced:
+			*keys = credentials{}
+		case <-conn.ctx.Done():
+			return
+		}
+
+		err := c.renew(conn, keys)
+		switch {
+		case err == nil:
+			pause = time.Until(keys.renewAt)
+			pauses = backoff{}
+		case keys.token == "":
+			// The client must not continue under a replaced token. The next login judges the new one.
+			conn.cancel(fmt.Errorf("renewing the login: %v", err))
+		default:
+			pause = max(pauses.next(), refreshPauseMin)
+			if refusal, ok := errors.AsType[*Error](err); ok {
+				pause = max(pause, refusal.retryAfter())
+			}
 		}
 	}
+}
+
+func (c *Client) renew(conn *conn, keys *credentials) error {
+	token, err := c.fetchToken(conn.ctx)
+	if err != nil {
+		return err
+	}
+	raw, err := conn.roundTrip(conn.ctx, nil, "refresh", target{}, object{"token": token})
+	if err != nil {
+		return err
+	}
+	var identity Identity
+	if err := json.Unmarshal(raw, &identity); err != nil {
+		return err
+	}
+
+	keys.accept(token, identity.ExpiresAt.Time().Sub(conn.now()), identity.ExpiresAt != 0)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.token = token
+	return nil
 }

@@ -38,6 +38,8 @@ type stream struct {
 	// With hasSummaries, the summaries to come cover every entry after summarized.
 	hasSummaries bool
 	summarized   uint64
+	// isBackground is what the edge was last told. needsAttention means that it must be told again.
+	isBackground, needsAttention bool
 	// These identify the latest reload of each list, so that an earlier one stops.
 	rosterRound, markersRound int
 }
@@ -60,6 +62,9 @@ func (c *conn) reconcile(room string) {
 		return
 	}
 	for _, s := range c.client.subscriptions[room] {
+		if s.viewOn != nil && s.viewOn != c {
+			s.end(errInterrupted)
+		}
 		if s.options.Markers && !c.has(FeaturePeople) {
 			s.end(featureUnsupported(FeaturePeople, "subscribe"))
 		}
@@ -73,7 +78,9 @@ func (c *conn) reconcile(room string) {
 		wire.stream = nil
 	}
 	switch {
-	case wire.isBusy, wire.stream != nil:
+	case wire.isBusy:
+	case wire.stream != nil:
+		c.updateAttention(wire.stream)
 	case wire.isSubscribed:
 		c.command(room, "unsubscribe", object{"room": room}, func(reply) { wire.isSubscribed = false })
 	default:
@@ -144,6 +151,7 @@ func (c *conn) planStream(lead *Subscription, active []*Subscription) *stream {
 		st.hasMarkers = st.hasMarkers || s.options.Markers
 		st.hasSummaries = st.hasSummaries && s.options.ReactionCounts
 	}
+	st.isBackground = c.isBackground(st.room)
 	return st
 }
 
@@ -157,6 +165,9 @@ func (st *stream) request(lead *Subscription, session Session) object {
 		members["presence"] = "none"
 	} else if !st.hasUsers {
 		members["presence"] = "counts"
+	}
+	if st.isBackground {
+		members["background"] = true
 	}
 	if st.hasMarkers {
 		members["markers"] = true

@@ -10,7 +10,7 @@ import (
 )
 
 // Update is what a subscription yields: an [*Event], [Live], [Discontinuity], [Signal], [Presence], [PresenceCount],
-// [Marker] or [Summary].
+// [Marker], [ThreadRead] or [Summary].
 type Update interface{ isUpdate() }
 
 func (*Event) isUpdate()        {}
@@ -20,6 +20,7 @@ func (Signal) isUpdate()        {}
 func (Presence) isUpdate()      {}
 func (PresenceCount) isUpdate() {}
 func (Marker) isUpdate()        {}
+func (ThreadRead) isUpdate()    {}
 func (Summary) isUpdate()       {}
 
 // Live says that the subscription has caught up, at first or after an interruption.
@@ -92,6 +93,11 @@ type SubscribeOptions struct {
 	// ReactionCounts lets a [Summary] replace other users' reactions and changes of other members. Those entries still
 	// arrive with Verify, from an earlier server, and if another subscription to the room needs them.
 	ReactionCounts bool
+	// Background means that the user does not see the room, so the subscription does not suppress their notifications.
+	// It has no effect without [FeatureAttention].
+	Background bool
+	// ThreadReads reports a [ThreadRead] whenever the user reads a thread of the room, on any device.
+	ThreadReads bool
 }
 
 type queued struct {
@@ -105,6 +111,8 @@ type Subscription struct {
 	client  *Client
 	room    string
 	options SubscribeOptions
+	// viewOn is set for the subscription of a view, which does not resume on another connection.
+	viewOn *conn
 
 	// The client's lock guards the rest. cursor is after the last queued entry, and nil before it is known.
 	cursor    *Position
@@ -128,7 +136,15 @@ type Subscription struct {
 // Subscribe follows a room, and returns when the server has accepted that. ctx limits only this wait. options may be
 // nil. Any number of subscriptions can share a room, each with its own options.
 func (c *Client) Subscribe(ctx context.Context, room string, options *SubscribeOptions) (*Subscription, error) {
-	s := &Subscription{client: c, room: room, options: *cmp.Or(options, &SubscribeOptions{})}
+	return c.open(ctx, &Subscription{client: c, room: room, options: *cmp.Or(options, &SubscribeOptions{})})
+}
+
+// errInterrupted ends the subscription of a view at a reconnect, so that the view decides how to catch up.
+var errInterrupted = errors.New("tigerchat: the connection was replaced")
+
+func (c *Client) open(ctx context.Context, s *Subscription) (*Subscription, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if err := s.options.check(); err != nil {
 		return nil, err
 	}
@@ -140,9 +156,8 @@ func (c *Client) Subscribe(ctx context.Context, room string, options *SubscribeO
 			s.cursor.Uncounted = 0
 		}
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.subscriptions[room] = append(c.subscriptions[room], s)
+
+	c.subscriptions[s.room] = append(c.subscriptions[s.room], s)
 	s.reconcile()
 	for !s.isOpen && s.err == nil {
 		if err := s.wait(ctx); err != nil {

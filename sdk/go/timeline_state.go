@@ -3,16 +3,19 @@ package tigerchat
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 )
 
-const (
-	// reactionsListed is how many of a message's reactions history lists. With a full list, other counts are unknown.
-	reactionsListed = 32
-	failedMax       = 100
-)
+// reactionsListed is how many of a message's reactions history lists. With a full list, other counts are unknown.
+const reactionsListed = 32
+
+// exactReactionsMax is how many reactions a message may have before its live counts can include blocked users. Exact
+// counts cost a read for each change.
+const exactReactionsMax = 100
+
+// unreadRepliesMax is the highest count that the server reports.
+const unreadRepliesMax = 100
 
 // MessageStatus says whether a timeline's message is committed.
 type MessageStatus string
@@ -32,7 +35,7 @@ type TimelineMessage struct {
 	Status MessageStatus
 	// Err is why it has failed, or why it is still pending.
 	Err error
-	// Author is empty for a pending message until the client has connected once.
+	// Author is empty for a pending message until the client knows its user.
 	Author string
 	// Blocked means that the user has blocked the author.
 	Blocked bool
@@ -49,6 +52,14 @@ type TimelineMessage struct {
 	Time           UnixNano
 	// Origin is set in a global room, once the message's entry has arrived.
 	Origin *Origin
+	// Mentioned means that the message mentions the user. It and UnreadReplies need [FeatureAttention].
+	Mentioned     bool
+	UnreadReplies int
+	// Changes are the user's unconfirmed changes of the message. The other fields include those that are pending.
+	Changes []PendingChange
+	// Notice is zero for a message. With [TimelineOptions.Notices] it can be [KindMember] or [KindRoom], and Body is
+	// then that entry's.
+	Notice Kind
 }
 
 // Text returns the body if that is a string, or else its member "text" if that is one, or else "".
@@ -64,6 +75,14 @@ func (m *TimelineMessage) Text() string {
 	return text
 }
 
+func (m *TimelineMessage) erase() {
+	m.Erased = true
+	m.Body = nil
+	m.Edited = nil
+	m.Reactions = nil
+	m.Mentioned = false
+}
+
 type side int
 
 const (
@@ -76,6 +95,9 @@ type row struct {
 	asOf    uint64
 	// The user has at most ownMax reactions to the message, including any that a full list hides.
 	ownMax int
+	key    string
+	// lastReply is the Seq of the newest reply, and threadRead the user's marker in the thread if that is known.
+	lastReply, threadRead uint64
 }
 
 // compare is the merged order.
@@ -108,14 +130,21 @@ type timelineState struct {
 	user    string
 	blocked map[string]bool
 
+	omitsReplies, hasNotices bool
+	features                 []string
+
 	epoch uint64
 	rows  []row
 	more  [2]bool
 	// No message up to head remains to be appended.
 	head uint64
-	// unconfirmed is in the order of the outbox's ids. lastID is the highest that it has had.
+	// unconfirmed is in the order of the outbox's ids.
 	unconfirmed []*unconfirmed
-	lastID      uint64
+	// overlays has the unconfirmed changes by the Seq of their message.
+	overlays map[uint64]*overlay
+	// Every row includes the user's changes up to the entry applied.
+	applied     uint64
+	firstUnread uint64
 }
 
 func pendingID(message Message) string { return fmt.Sprint("outbox:", message.ID) }
@@ -129,7 +158,7 @@ func edit(message **TimelineMessage) *TimelineMessage {
 func (s *timelineState) messages() []*TimelineMessage {
 	messages := make([]*TimelineMessage, 0, len(s.rows)+len(s.unconfirmed))
 	for _, row := range s.rows {
-		messages = append(messages, row.message)
+		messages = append(messages, s.withChanges(row.message))
 	}
 	for _, item := range s.unconfirmed {
 		messages = append(messages, item.shown)
@@ -160,10 +189,10 @@ func (s *timelineState) highestSeq() (seq uint64) {
 	return seq
 }
 
-// seqAfter returns the lowest Seq in the window that is above this one, or zero.
-func (s *timelineState) seqAfter(after uint64) (lowest uint64) {
+// seqAfter returns the lowest Seq of a matching message that is above this one, or zero.
+func (s *timelineState) seqAfter(after uint64, matches func(*TimelineMessage) bool) (lowest uint64) {
 	for _, row := range s.rows {
-		if seq := row.message.Seq; seq > after && (lowest == 0 || seq < lowest) {
+		if seq := row.message.Seq; seq > after && (lowest == 0 || seq < lowest) && matches(row.message) {
 			lowest = seq
 		}
 	}
@@ -183,7 +212,15 @@ func (s *timelineState) search(seq uint64) (at int, found bool) {
 	return slices.BinarySearchFunc(s.rows, seq, func(r row, seq uint64) int { return cmp.Compare(r.message.Seq, seq) })
 }
 
-func (s *timelineState) includes(parent uint64) bool { return s.thread == 0 || parent == s.thread }
+func (s *timelineState) includes(parent uint64) bool {
+	return parent == s.thread || s.thread == 0 && !s.omitsReplies
+}
+
+func (s *timelineState) has(feature string) bool { return slices.Contains(s.features, feature) }
+
+func (e *Event) isNotice() bool {
+	return (e.Kind == KindMember || e.Kind == KindRoom) && (e.Origin == nil || !e.Origin.Superseded)
+}
 
 func (s *timelineState) setUser(user string) {
 	if user != s.user {
@@ -205,13 +242,33 @@ func (s *timelineState) setBlocked(users map[string]bool) {
 
 func (s *timelineState) clear() {
 	s.epoch, s.rows, s.more, s.head = 0, nil, [2]bool{}, 0
+	s.firstUnread = 0
+	s.applied = 0
+	s.dropChanges(func(Receipt) bool { return true })
 	s.unconfirmed = slices.DeleteFunc(s.unconfirmed, func(item *unconfirmed) bool { return item.status == MessageSent })
 }
 
-// reset starts again from the newest page.
+// reset starts again from any page. The messages that stay keep their ids.
 func (s *timelineState) reset(page HistoryPage) {
-	s.epoch, s.rows, s.head, s.more[older], page.Newer = page.Epoch, nil, 0, page.Older, false
+	var old []row
+	if page.Epoch == s.epoch {
+		old = s.rows
+	}
+
+	s.epoch = page.Epoch
+	s.rows = nil
+	s.head = 0
+	s.applied = 0
+	s.more[older] = page.Older
 	s.extend(newer, page)
+	s.advance(page.Head)
+	s.settleChanges(page.Head)
+
+	for _, row := range old {
+		if at, found := s.search(row.message.Seq); found {
+			s.rows[at].message.ID = row.message.ID
+		}
+	}
 }
 
 // extend adds a page that adjoins the window. Beyond the limit, messages leave at the other end.
@@ -235,6 +292,7 @@ func (s *timelineState) refresh(page HistoryPage) {
 		if at, found := s.search(event.Seq); found {
 			s.rows[at].message = s.toRow(s.rows[at].message.ID, &event, page.Head).message
 			s.rows[at].asOf = page.Head
+			s.rows[at].lastReply = event.LastReply
 		}
 	}
 }
@@ -281,11 +339,14 @@ func (s *timelineState) trim(side side) {
 
 // apply takes the room's next entry.
 func (s *timelineState) apply(event *Event) stale {
+	isListed := event.Kind == KindMessage && s.includes(event.Parent) || s.hasNotices && event.isNotice()
 	// A page that reaches the head lacks the late messages that belong before it.
-	if event.Kind == KindMessage && (event.Seq > s.head || event.Origin != nil) && s.includes(event.Parent) {
+	if isListed && (event.Seq > s.head || event.Origin != nil) {
 		s.insert(s.confirm(event, event.Seq))
 	}
 	s.advance(event.Seq)
+	s.settleChanges(event.Seq)
+
 	erased := event.erasedSeq()
 	at, found := s.search(cmp.Or(erased, event.Parent))
 	if !found {
@@ -299,23 +360,60 @@ func (s *timelineState) apply(event *Event) stale {
 	}
 
 	switch row := &s.rows[at]; {
-	case event.Seq <= row.asOf:
 	case erased != 0:
 		message := edit(&row.message)
-		message.Erased, message.Body, message.Edited, message.Reactions = true, nil, nil, nil
+		message.erase()
+		if _, hasParent := s.search(message.Parent); hasParent && s.has(FeatureContent) {
+			return stale{message: message.Parent}
+		}
+	case event.Seq <= row.asOf:
 	case event.Kind == KindMessage:
-		edit(&row.message).Replies = event.ThreadSeq
+		return s.countReply(row, event)
+	case event.Kind == KindReaction && s.blocked[event.Author] && s.has(FeatureAccounts):
 	case row.message.Erased, event.Origin != nil && event.Origin.Superseded:
 	case event.Erased, event.Kind == KindReaction && len(row.message.Reactions) >= reactionsListed:
 		return stale{message: row.message.Seq}
 	case event.Kind == KindEdit:
 		message := edit(&row.message)
 		message.Body, message.Edited = event.Body, &Edited{event.Seq, event.Time}
+		message.Mentioned = event.Mentioned
 	case event.Kind == KindReaction:
 		message := edit(&row.message)
 		message.Reactions = withReaction(message.Reactions, event, s.user)
 	}
 	return stale{}
+}
+
+func (s *timelineState) countReply(parent *row, reply *Event) stale {
+	parent.lastReply = reply.Seq
+	message := edit(&parent.message)
+	if s.has(FeatureContent) {
+		message.Replies++
+	} else {
+		message.Replies = reply.ThreadSeq
+	}
+
+	if s.has(FeatureAttention) && reply.Author != s.user && reply.Seq > parent.threadRead {
+		message.UnreadReplies = min(message.UnreadReplies+1, unreadRepliesMax)
+	}
+	return stale{}
+}
+
+// applyThreadRead returns false if the thread's parent must be read again. The marker's own count is of no use, because
+// it is not ordered with the replies.
+func (s *timelineState) applyThreadRead(read ThreadRead) bool {
+	at, found := s.search(read.Thread)
+	if !found {
+		return true
+	}
+
+	parent := &s.rows[at]
+	parent.threadRead = max(parent.threadRead, read.Seq)
+	if parent.threadRead < parent.lastReply {
+		return false
+	}
+	edit(&parent.message).UnreadReplies = 0
+	return true
 }
 
 // applyTotals replaces a message's counts. It returns false if the message must be read again.
@@ -327,13 +425,21 @@ func (s *timelineState) applyTotals(totals MessageTotals) bool {
 
 	old := s.rows[at].message.Reactions
 	mayHideOwn := len(old) >= reactionsListed && countOwn(old) < s.rows[at].ownMax
+	// Pages leave out the reactions of blocked users, but totals are the same for all subscribers.
+	mayCountBlocked := len(s.blocked) > 0 && s.has(FeatureAccounts)
+
+	var sum int
 	var reactions []Reaction
 	for _, total := range totals.Reactions {
 		known := indexOfEmoji(old, total.Emoji)
-		if known < 0 && mayHideOwn {
+		if known < 0 && (mayHideOwn || mayCountBlocked) {
 			return false
 		}
 		reactions = append(reactions, Reaction{Emoji: total.Emoji, Count: total.Count, Own: known >= 0 && old[known].Own})
+		sum += total.Count
+	}
+	if mayCountBlocked && sum <= exactReactionsMax {
+		return false
 	}
 
 	edit(&s.rows[at].message).Reactions = ranked(reactions)
@@ -361,16 +467,20 @@ func withReaction(reactions []Reaction, event *Event, user string) []Reaction {
 	if json.Unmarshal(event.Body, &body) != nil {
 		return reactions
 	}
+	return countReaction(reactions, body.Emoji, body.Remove, event.Author == user)
+}
+
+func countReaction(reactions []Reaction, emoji string, isRemoval, isOwn bool) []Reaction {
 	// The new item is found only if the emoji is not listed. Otherwise its count stays zero.
-	reactions = slices.Concat(reactions, []Reaction{{Emoji: body.Emoji}})
-	reaction := &reactions[indexOfEmoji(reactions, body.Emoji)]
-	if body.Remove {
+	reactions = slices.Concat(reactions, []Reaction{{Emoji: emoji}})
+	reaction := &reactions[indexOfEmoji(reactions, emoji)]
+	if isRemoval {
 		reaction.Count--
 	} else {
 		reaction.Count++
 	}
-	if event.Author == user {
-		reaction.Own = !body.Remove
+	if isOwn {
+		reaction.Own = !isRemoval
 	}
 	return ranked(slices.DeleteFunc(reactions, func(r Reaction) bool { return r.Count <= 0 }))
 }
@@ -408,55 +518,79 @@ func (s *timelineState) toRow(id string, event *Event, asOf uint64) row {
 		ownMax = reactionsListed + 1
 	}
 
-	return row{asOf: asOf, ownMax: ownMax, message: &TimelineMessage{
+	var notice Kind
+	if event.isNotice() {
+		notice = event.Kind
+	}
+
+	return row{asOf: asOf, ownMax: ownMax, key: event.Key, lastReply: event.LastReply, message: &TimelineMessage{
 		ID: id, Status: MessageSent, Author: event.Author, Blocked: s.blocked[event.Author],
 		Body: event.Body, Erased: event.Erased, Edited: event.Edited, Reactions: ranked(event.Reactions),
 		Replies: event.Replies, Parent: event.Parent, Seq: event.Seq, ThreadSeq: event.ThreadSeq, Time: event.Time,
-		Origin: event.Origin,
+		Origin: event.Origin, Mentioned: event.Mentioned, UnreadReplies: event.UnreadReplies, Notice: notice,
 	}}
 }
 
-// onOutbox takes a message's new state. It must see each message before the first page or entry that has it.
+// lastPage returns the newest committed messages, or nil if the window does not have them.
+func (s *timelineState) lastPage(size int) *HistoryPage {
+	if s.epoch == 0 || s.more[newer] {
+		return nil
+	}
+
+	rows := s.rows[max(len(s.rows)-size, 0):]
+	page := &HistoryPage{Epoch: s.epoch, Older: s.more[older] || len(rows) < len(s.rows), Messages: make([]Event, len(rows))}
+	for at, row := range rows {
+		m := row.message
+		page.Messages[at] = Event{
+			Epoch: s.epoch, Key: row.key, Kind: cmp.Or(m.Notice, KindMessage), Author: m.Author, Body: m.Body,
+			Erased: m.Erased, Edited: m.Edited, Reactions: m.Reactions, Replies: m.Replies, Parent: m.Parent, Seq: m.Seq,
+			ThreadSeq: m.ThreadSeq, Time: m.Time, Origin: m.Origin, Mentioned: m.Mentioned, UnreadReplies: m.UnreadReplies,
+		}
+	}
+	return page
+}
+
+// onOutbox takes an entry's new state. It must see each message before the first page or entry that has it.
 func (s *timelineState) onOutbox(change outboxChange) {
 	message := change.message
-	if message.ID > s.lastID && s.includes(message.Parent) {
-		shown := &TimelineMessage{ID: pendingID(message), Author: s.user, Body: json.RawMessage(message.Body), Parent: message.Parent}
-		s.unconfirmed, s.lastID = append(s.unconfirmed, &unconfirmed{change, shown}), message.ID
-	}
-	byID := func(item *unconfirmed, id uint64) int { return cmp.Compare(item.message.ID, id) }
-	at, found := slices.BinarySearchFunc(s.unconfirmed, message.ID, byID)
-	if !found {
+	if message.Method != "" {
+		s.onChange(change)
 		return
 	}
+
+	byID := func(item *unconfirmed, id uint64) int { return cmp.Compare(item.message.ID, id) }
+	at, found := slices.BinarySearchFunc(s.unconfirmed, message.ID, byID)
+	if change.isNew && s.includes(message.Parent) {
+		shown := &TimelineMessage{ID: pendingID(message), Author: s.user, Body: json.RawMessage(message.Body), Parent: message.Parent}
+		s.unconfirmed = slices.Insert(s.unconfirmed, at, &unconfirmed{change, shown})
+	} else if !found {
+		return
+	}
+
 	s.unconfirmed[at].outboxChange = change
 	shown := edit(&s.unconfirmed[at].shown)
 	shown.Status, shown.Err, shown.Seq, shown.Time = change.status, change.err, change.receipt.Seq, change.receipt.Time
 	switch {
-	case errors.Is(change.err, ErrCanceled):
-		s.discard(shown.ID)
+	case change.isWithdrawn():
+		s.unconfirmed = slices.Delete(s.unconfirmed, at, at+1)
 	case change.status == MessageSent:
 		s.advance(s.head)
-	case change.status == MessageFailed:
-		failed := slices.DeleteFunc(slices.Clone(s.unconfirmed), func(item *unconfirmed) bool { return item.status != MessageFailed })
-		if len(failed) > failedMax {
-			s.discard(failed[0].shown.ID)
-		}
 	}
 }
 
-// outgoing returns the state of an unconfirmed message, or the zero value.
+// outgoing returns the state of an unconfirmed message or change, or the zero value.
 func (s *timelineState) outgoing(id string) outboxChange {
 	for _, item := range s.unconfirmed {
 		if item.shown.ID == id {
 			return item.outboxChange
 		}
 	}
+	for _, overlay := range s.overlays {
+		for _, change := range overlay.changes {
+			if pendingID(change.message) == id {
+				return change
+			}
+		}
+	}
 	return outboxChange{}
-}
-
-// discard removes a message if it has failed.
-func (s *timelineState) discard(id string) {
-	s.unconfirmed = slices.DeleteFunc(s.unconfirmed, func(item *unconfirmed) bool {
-		return item.status == MessageFailed && item.shown.ID == id
-	})
 }

@@ -3,11 +3,12 @@ package tigerchat
 import (
 	"context"
 	"iter"
+	"slices"
 	"sync"
 	"time"
 )
 
-// ViewStatus is the phase of a [Timeline] or an [InboxView].
+// ViewStatus is the phase of a view, such as a [Timeline].
 type ViewStatus string
 
 const (
@@ -20,7 +21,7 @@ const (
 	ViewFailed ViewStatus = "failed"
 )
 
-// view is the life cycle that timelines and inboxes share.
+// view is the life cycle that all views share.
 type view struct {
 	// ctx ends with the view, and its cause says why.
 	ctx    context.Context
@@ -35,10 +36,12 @@ type view struct {
 	status  ViewStatus
 	err     error
 	isFinal bool
-	changed notifier
+	// isCached means that the state is a recent copy.
+	isCached bool
+	changed  notifier
 }
 
-// viewOwner is a timeline or an inbox.
+// viewOwner is a kind of view.
 type viewOwner interface {
 	// register adds it to the client's tables, or removes it. The client's lock is held.
 	register(isOpen bool)
@@ -66,7 +69,8 @@ func (v *view) start(client *Client, owner viewOwner) error {
 		owner.register(false)
 		v.change(func() {
 			owner.clear()
-			v.status, v.err, v.isFinal = ViewFailed, context.Cause(v.ctx), true
+			v.setStatus(ViewFailed, context.Cause(v.ctx))
+			v.isFinal = true
 		})
 	})
 	return nil
@@ -75,11 +79,13 @@ func (v *view) start(client *Client, owner viewOwner) error {
 func (v *view) run(owner viewOwner) error {
 	for {
 		switch err := owner.follow(v.ctx); {
+		case err == errInterrupted:
+			continue
 		case err == nil:
 		case isAny(err, ErrEpochMismatch, ErrPositionAhead, ErrPositionGone, ErrClusterReplaced):
-			v.change(func() { owner.clear(); v.status, v.err = ViewLoading, nil })
+			v.change(func() { owner.clear(); v.setStatus(ViewLoading, nil) })
 		case isOutOfReach(err), isAny(err, ErrParentUnknown):
-			v.change(func() { owner.clear(); v.status, v.err = ViewFailed, err })
+			v.change(func() { owner.clear(); v.setStatus(ViewFailed, err) })
 		default:
 			return err
 		}
@@ -92,13 +98,44 @@ func (v *view) run(owner viewOwner) error {
 	}
 }
 
-// retryNow ends the pause after a failure, whose cause may have passed.
-func (v *view) retryNow() {
-	select {
-	case v.wake <- struct{}{}:
-	default:
+// nudge is the update that wakes a view's goroutine for a request of the application.
+type nudge struct{}
+
+func (nudge) isUpdate() {}
+
+// nudge needs the client's lock. s may be nil.
+func (s *Subscription) nudge() {
+	isNudge := func(item queued) bool { return item.update == nudge{} }
+	if s != nil && s.isOpen && s.err == nil && !slices.ContainsFunc(s.queue, isNudge) {
+		s.enqueue(nudge{})
 	}
 }
+
+// setStatus needs the view's lock.
+func (v *view) setStatus(status ViewStatus, err error) {
+	v.status = status
+	v.err = err
+	v.isCached = false
+}
+
+// showCached notes that a new view starts with a recent copy.
+func (v *view) showCached() {
+	v.status = ViewReady
+	v.isCached = true
+}
+
+// await waits until isDone, which runs with the view's lock held, or until the view has failed.
+func (v *view) await(ctx context.Context, isDone func() bool) (err error) {
+	for isOver := range snapshots(ctx, v, func() bool { err = v.err; return err != nil || isDone() }) {
+		if isOver {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// retryNow ends the pause after a failure, whose cause may have passed.
+func (v *view) retryNow() { wakeUp(v.wake) }
 
 func (v *view) change(apply func()) {
 	v.mu.Lock()

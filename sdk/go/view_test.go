@@ -72,9 +72,11 @@ func TestAFullListOfReactionsIsReadAgain(t *testing.T) {
 func TestAMessageKeepsItsIDWhicheverOfReplyAndEntryIsFirst(t *testing.T) {
 	for first := range 2 {
 		s, message := stateOf(9, pageOf(1, 0, 0)), Message{ID: 7, Key: "k"}
-		s.onOutbox(outboxChange{message: message, status: MessagePending})
+		s.onOutbox(outboxChange{message: message, status: MessagePending, isNew: true})
 		steps := []func(){
-			func() { s.onOutbox(outboxChange{message, MessageSent, Receipt{Epoch: 3, Seq: 1}, nil}) },
+			func() {
+				s.onOutbox(outboxChange{message: message, status: MessageSent, receipt: Receipt{Epoch: 3, Seq: 1}})
+			},
 			func() { s.apply(&Event{Epoch: 3, Seq: 1, Kind: KindMessage, Author: "ada", Key: "k"}) },
 		}
 		for _, at := range []int{first, 1 - first} {
@@ -82,14 +84,6 @@ func TestAMessageKeepsItsIDWhicheverOfReplyAndEntryIsFirst(t *testing.T) {
 			equal(t, []any{ids(s.messages()), s.messages()[0].Status}, []any{"[outbox:7]", MessageSent})
 		}
 	}
-}
-
-func TestOnlyTheLastFailedMessagesAreKept(t *testing.T) {
-	var s timelineState
-	for id := range uint64(failedMax + 1) {
-		s.onOutbox(outboxChange{message: Message{ID: id + 1}, status: MessageFailed})
-	}
-	equal(t, []any{len(s.messages()), s.messages()[0].ID}, []any{failedMax, "outbox:2"})
 }
 
 func TestTextIsEmptyUnlessTheBodyHasAString(t *testing.T) {
@@ -124,9 +118,8 @@ func TestExpiredMessagesLeaveATimelineAtAReconnect(t *testing.T) {
 	e := newFakeEdge(t)
 	timeline := e.timeline(e.connected(Config{}))
 	e.login("ada", "c1")
-	e.expectResume("9")
-	e.push(`"live":{"seq":"9"}`)
 	e.reply(e.expect("history"), `{"epoch":"3","first":"5"}`)
+	e.expectResume("9")
 	e.expectTimeline(timeline, ViewReady, "[3:5]")
 }
 
@@ -144,7 +137,6 @@ func TestATimelineStartsAgainInAnotherCluster(t *testing.T) {
 	e := newFakeEdge(t)
 	timeline := e.timeline(e.connected(Config{}))
 	e.login("ada", "c2")
-	e.expect("subscribe")
 	e.expectTimeline(timeline, ViewLoading, "[]")
 	equal(t, e.expect("history").members["current"], true)
 }

@@ -1,10 +1,12 @@
-// Command driver connects the SDK to the conformance suite. docs/internals/testing/sdk-conformance.md has its protocol.
+// Command driver connects the SDK to the conformance suite. docs/internals/testing/sdk-drivers.md has its protocol.
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"log"
 	"os"
@@ -21,18 +23,24 @@ type object = map[string]any
 type command struct {
 	Do, Outbox, Token, Room, Method, Algorithm, Key, User, URL, As, Name, View, Side, Message string
 
-	Mentions       []string
-	Seq, Thread    json.Number
-	PageSize       int `json:"page_size"`
-	ID, Target     json.RawMessage
-	Edges          []string
-	Verify, Server bool
-	Relay          bool
-	Since          *tigerchat.Position
-	Last, Limit    int
-	Body, Params   json.RawMessage
-	TTL            float64
-	Cap            map[string][]backend.Right
+	At, Emoji       string
+	Entry           json.Number
+	Replies         *bool
+	Notices, Remove bool
+	Background      bool
+	MentionRoom     bool `json:"mention_room"`
+	Mentions        []string
+	Seq, Thread     json.Number
+	PageSize        int `json:"page_size"`
+	ID, Target      json.RawMessage
+	Edges           []string
+	Verify, Server  bool
+	Relay           bool
+	Since           *tigerchat.Position
+	Last, Limit     int
+	Body, Params    json.RawMessage
+	TTL             float64
+	Cap             map[string][]backend.Right
 }
 
 type driver struct {
@@ -85,8 +93,8 @@ func (d *driver) handle(ctx context.Context, c command) {
 		if stop := d.unsubscribe[[2]string{c.Room, c.Name}]; stop != nil {
 			stop()
 		}
-	case "publish":
-		pending, err := d.client.Enqueue(ctx, c.Room, c.Body, tigerchat.Mention(c.Mentions...))
+	case "publish", "change":
+		pending, err := d.enqueue(ctx, c)
 		if err != nil {
 			d.answer(c, nil, err)
 			return
@@ -118,8 +126,63 @@ func (d *driver) handle(ctx context.Context, c command) {
 		token, err := mint(c)
 		d.answer(c, object{"token": token}, err)
 	default:
-		d.handleView(ctx, c)
+		d.handleState(ctx, c)
 	}
+}
+
+func (d *driver) handleState(ctx context.Context, c command) {
+	var err error
+	result := object{}
+	switch c.Do {
+	case "set_token":
+		d.client.SetToken(tigerchat.StaticToken(c.Token))
+	case "background":
+		d.client.SetBackground(c.Background)
+	case "logout":
+		err = d.client.Logout(ctx)
+	case "failed":
+		result["failed"] = d.failed()
+	case "failed_retry":
+		_, err = d.client.Retry(ctx, number(c.Entry))
+	case "failed_cancel":
+		err = d.client.Cancel(ctx, number(c.Entry))
+	default:
+		d.handleView(ctx, c)
+		return
+	}
+	d.answer(c, result, err)
+}
+
+func (d *driver) failed() (entries []object) {
+	for _, failure := range d.client.Failed() {
+		message := failure.Message
+		body := json.RawMessage(cmp.Or(message.Body, "null"))
+		entries = append(entries, object{"id": fmt.Sprint(message.ID), "room": message.Room, "body": body, "code": code(failure.Err)})
+	}
+	return entries
+}
+
+func (d *driver) enqueue(ctx context.Context, c command) (*tigerchat.Pending, error) {
+	switch seq := number(c.Seq); {
+	case c.Do == "publish":
+		return d.client.Enqueue(ctx, c.Room, c.Body, c.publishOptions()...)
+	case c.Method == "edit":
+		return d.client.EnqueueEdit(ctx, c.Room, seq, c.Body)
+	case c.Method == "erase":
+		return d.client.EnqueueErase(ctx, c.Room, seq)
+	case c.Remove:
+		return d.client.EnqueueUnreact(ctx, c.Room, seq, c.Emoji)
+	default:
+		return d.client.EnqueueReact(ctx, c.Room, seq, c.Emoji)
+	}
+}
+
+func (c command) publishOptions() []tigerchat.PublishOption {
+	options := []tigerchat.PublishOption{tigerchat.Mention(c.Mentions...)}
+	if c.MentionRoom {
+		options = append(options, tigerchat.MentionRoom())
+	}
+	return options
 }
 
 func (d *driver) control(c command) {
@@ -137,7 +200,7 @@ func (d *driver) control(c command) {
 }
 
 func (d *driver) connect(ctx context.Context, c command) {
-	config := tigerchat.Config{Edges: c.Edges, Token: d.token}
+	config := tigerchat.Config{Edges: c.Edges, Token: d.token, User: c.User}
 	var err error
 	if c.Outbox != "" {
 		if config.Store, err = filestore.Open(c.Outbox); err != nil {
