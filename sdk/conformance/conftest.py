@@ -76,3 +76,36 @@ def client(launch, proxy):
     driver.send("connect", edges=proxy.urls)
     driver.expect("state", state="connected")
     return driver
+
+
+@pytest.fixture
+def bob(cluster, room):
+    """Publishes as another member."""
+    cluster.call("member_set", room=room, key=new_key(), user="bob")
+    return lambda body, **more: cluster.call(
+        "publish", bearer=token("bob"), room=room, key=new_key(), body=body, **more
+    )
+
+
+@pytest.fixture
+def start_app(launch, proxy, user, tmp_path):
+    """Starts a driver that names its user. All of a test's drivers have the same store."""
+
+    def start(user=user, names_user=True):
+        driver = launch()
+        driver.tokens = lambda: token(user)
+        driver.send(
+            "connect", edges=proxy.urls, outbox=str(tmp_path / "store"), **({"user": user} if names_user else {})
+        )
+        return driver
+
+    return start
+
+
+@pytest.fixture
+def set_role(cluster, room, user):
+    def change(role):
+        cluster.call("member_set", room=room, key=new_key(), user=user, role=role)
+        cluster.settle()
+
+    return change

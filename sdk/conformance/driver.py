@@ -1,4 +1,4 @@
-"""The suite's side of the driver protocol, which docs/internals/testing/sdk-conformance.md defines."""
+"""The suite's side of the driver protocol, which docs/internals/testing/sdk-drivers.md defines."""
 
 import contextlib
 import itertools
@@ -30,6 +30,12 @@ class Driver(contextlib.AbstractContextManager):
         self.process.kill()
         self.process.wait()
         self.reader.join()
+
+    def close(self):
+        """Ends the process in good order."""
+        with self.writing:
+            self.process.stdin.close()
+        assert self.process.wait(DEADLINE) == 0
 
     def read(self):
         try:
@@ -89,13 +95,25 @@ class Driver(contextlib.AbstractContextManager):
         assert outcome["type"] == "error", outcome
         return int(outcome["code"]), outcome.get("name")
 
+    def do(self, do, **members):
+        return self.result(self.start(do, **members))
+
+    def failed(self):
+        return self.do("failed").get("failed") or []
+
+    def change(self, method, room, seq, **members):
+        """Waits until an edit, a reaction or an erasure is in the outbox, and returns the command's id."""
+        number = self.start("change", method=method, room=room, seq=str(seq), **members)
+        self.wait("the queued change", lambda: any(int(line["id"]) == number for line in self.all("queued")))
+        return number
+
     def call(self, method, **params):
         return self.result(self.start("call", method=method, params=params))
 
     def take_offline(self, proxy):
         """Waits until the client has noticed, so that it attempts nothing more."""
         proxy.disconnect()
-        self.wait("the lost connection", lambda: self.all("state")[-1]["state"] != "connected")
+        self.wait("the lost connection", lambda: all(it["state"] != "connected" for it in self.all("state")[-1:]))
 
     def publish(self, room, bodies):
         """Returns the bodies by command id."""

@@ -7,15 +7,6 @@ from proxy import without_feature
 from views import Inbox, Timeline, numbers
 
 
-@pytest.fixture
-def bob(cluster, room):
-    """Publishes as another member."""
-    cluster.call("member_set", room=room, key=new_key(), user="bob")
-    return lambda body, **more: cluster.call(
-        "publish", bearer=token("bob"), room=room, key=new_key(), body=body, **more
-    )
-
-
 def totals(inbox):
     value = inbox.assert_current()
     return len(value["rooms"]), value["unread"], value["mentions"]

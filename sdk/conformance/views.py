@@ -27,17 +27,26 @@ def numbers(item, *names):
 
 def message_essence(message):
     reactions = sorted((r["emoji"], int(r["count"]), bool(r.get("own"))) for r in message.get("reactions") or [])
-    flags = {name: bool(message.get(name)) for name in ("edited", "erased", "blocked")}
+    flags = {name: bool(message.get(name)) for name in ("edited", "erased", "blocked", "mentioned")}
     rest = {name: message.get(name) for name in ("status", "author", "body")}
     if origin := message.get("origin"):
         rest["origin"] = origin["region"], origin["id"], numbers(origin, "seq", "stamp")
-    return numbers(message, "seq", "parent", "replies") | flags | rest | {"reactions": reactions}
+    return numbers(message, "seq", "parent", "replies", "unread_replies") | flags | rest | {"reactions": reactions}
 
 
 def room_essence(item):
     last = item.get("last") and (int(item["last"]["seq"]), item["last"].get("body"))
-    rest = {name: item.get(name) or None for name in ("room", "title", "role", "silenced")}
-    return rest | numbers(item, "head", "read", "unread", "mentions") | {"last": last}
+    rest = {name: item.get(name) or None for name in ("room", "title", "role", "silenced", "meta")}
+    rest["notify"] = item.get("notify") or "all"
+    return rest | numbers(item, "head", "read", "unread", "mentions", "first_mention") | {"last": last}
+
+
+def messages_of(value):
+    return value.get("messages") or []
+
+
+def seqs(value):
+    return [int(message.get("seq") or 0) for message in messages_of(value)]
 
 
 class View:
@@ -55,8 +64,11 @@ class View:
 
     def ready(self):
         value = self.do("view_get")
-        assert value["status"] == "ready", value
+        assert value["status"] == "ready" and not value.get("cached"), value
         return value
+
+    def loaded(self):
+        return eventually(self.ready)
 
     def wait(self, condition):
         def check():
@@ -74,7 +86,9 @@ class View:
 class Timeline(View):
     def __init__(self, driver, device, room, **options):
         super().__init__(driver, device, "timeline", room=room, **options)
-        self.query = {"room": room, "order": "merged"} | {name: options[name] for name in options.keys() & {"thread"}}
+        self.query = {"room": room, "order": "merged"} | {
+            name: options[name] for name in options.keys() & {"thread", "replies"}
+        }
         self.limit = options.get("limit", 1000)
 
     def send(self, body, **options):

@@ -1,0 +1,129 @@
+"""Markers of threads, mentions, and which views suppress notifications."""
+
+import pytest
+
+from cluster import new_key, token, wait_until
+from proxy import without_feature
+from views import Inbox, Timeline, View, messages_of, numbers
+
+
+def unread_replies(timeline, count):
+    timeline.wait(lambda value: [int(it.get("unread_replies") or 0) for it in messages_of(value)[:1]] == [count])
+
+
+def test_reading_a_thread_marks_only_that_thread(client, device, room, user, bob):
+    root = bob("root")["seq"]
+    bob("look", mentions=[user])
+    bob("reply", parent=root)
+    timeline = Timeline(client, device, room, replies=False)
+    unread_replies(timeline, 1)
+
+    thread = Timeline(client, device, room, thread=root)
+    thread.assert_current()
+    thread.do("view_read")
+    unread_replies(timeline, 0)
+    info = device("room_info", room=room, consistency="linearizable")
+    assert int(info["read"]) < int(root) and info["mentions"] == 1
+
+    replies = [bob(number, parent=root)["seq"] for number in range(3)]
+    unread_replies(timeline, 3)
+    device("read", room=room, thread=root, seq=replies[0])
+    unread_replies(timeline, 2)
+
+
+def test_a_thread_that_was_read_elsewhere_while_offline(cluster, proxy, client, device, room, bob):
+    root = bob("root")["seq"]
+    reply = bob("reply", parent=root)["seq"]
+    timeline = Timeline(client, device, room)
+    unread_replies(timeline, 1)
+
+    client.take_offline(proxy)
+    device("read", room=room, thread=root, seq=reply)
+    cluster.settle()
+    proxy.heal()
+    unread_replies(timeline, 0)
+
+
+def test_a_thread_marks_nothing_on_an_earlier_server(proxy, start_app, device, room, bob):
+    root = bob("root")["seq"]
+    bob("reply", parent=root)
+    proxy.on_frame = without_feature("attention")
+    app = start_app()
+    thread = Timeline(app, device, room, thread=root)
+    thread.expect(("reply", "sent"))
+
+    thread.do("view_read")
+    app.do("read", room=room, seq="2")
+    assert [int(params["seq"]) for params in proxy.params("read")] == [2]
+
+
+@pytest.fixture
+def expect_background(proxy):
+    """Waits for the state of the room's subscription that the edge has accepted on the latest connection."""
+    accepted = {}
+
+    def on_frame(link, frame):
+        for method in frame.keys() & {"subscribe", "attention"}:
+            accepted[link] = bool(link.commands[frame["id"]][method].get("background"))
+
+    proxy.on_frame = on_frame
+    return lambda expected: wait_until(
+        f"background is {expected}", lambda: not proxy.links[-1].is_closed and accepted.get(proxy.links[-1]) is expected
+    )
+
+
+def test_only_a_visible_timeline_suppresses_notifications(client, device, room, expect_background):
+    View(client, device, "room", room=room).loaded()
+    expect_background(True)
+    timeline = Timeline(client, device, room)
+    expect_background(False)
+
+    for background in (True, False):
+        timeline.do("view_background", background=background)
+        expect_background(background)
+    timeline.do("view_close")
+    expect_background(True)
+
+
+def test_a_client_in_the_background_stays_there_after_a_reconnect(proxy, client, device, room, expect_background):
+    Timeline(client, device, room).loaded()
+    client.do("background", background=True)
+    expect_background(True)
+    proxy.links[-1].cut()
+    expect_background(True)
+
+    client.do("background", background=False)
+    expect_background(False)
+
+
+def test_a_plain_subscription_suppresses_notifications(client, device, room, expect_background):
+    Timeline(client, device, room, background=True).loaded()
+    expect_background(True)
+    client.subscribe(room)
+    expect_background(False)
+
+
+def test_a_room_that_notifies_only_of_mentions(cluster, client, device, room, user, bob):
+    device("inbox_set", room=room, notify="mentions")
+    inbox = Inbox(client, device)
+    timeline = Timeline(client, device, room)
+    timeline.loaded()
+
+    bob("chatter")
+    seq = bob("look", mentions=[user])["seq"]
+    cluster.call("publish", room=room, key=new_key(), body="all", mention_room=True)
+    assert [message["mentioned"] for message in timeline.assert_current()] == [False, True, True]
+    value = inbox.assert_current()
+    assert (value["mentions"], value["rooms"][0]["first_mention"]) == (2, int(seq))
+
+    device("read", room=room, seq=seq)
+    assert inbox.assert_current()["mentions"] == 1
+
+
+def test_mentioning_the_room(cluster, client, device, room, bob, set_role):
+    set_role("owner")
+    timeline = Timeline(client, device, room)
+    timeline.send("all", mention_room=True)
+    timeline.expect(("all", "sent"))
+    info = cluster.call("room_info", bearer=token("bob"), room=room, consistency="linearizable")
+    assert numbers(info, "mentions") == {"mentions": 1}

@@ -1,0 +1,110 @@
+"""Recent views show at once, and a store's content belongs to one user."""
+
+import pytest
+
+from checks import messages
+from cluster import new_key, token, wait_until
+from views import Inbox, Timeline, messages_of
+
+
+def visit(app, device, room):
+    for view in (Timeline(app, device, room), Inbox(app, device)):
+        view.assert_current()
+        view.do("view_close")
+
+
+def assert_nothing_shows(app, device, room):
+    # The answer also means that the store is loaded.
+    assert not app.failed()
+    for view in (Timeline(app, device, room), Inbox(app, device)):
+        value = view.do("view_get")
+        assert value["status"] == "loading" and not messages_of(value) and not value.get("rooms")
+
+
+@pytest.fixture
+def used_app(cluster, proxy, start_app, device, room):
+    """It is offline, with recent views, a failed message and a pending one."""
+    cluster.publish(room, "private: read")
+    app = start_app()
+    visit(app, device, room)
+    Timeline(app, device, "no-such-room").send("private: failed")
+    wait_until("the message has failed", app.failed)
+    app.take_offline(proxy)
+    Timeline(app, device, room).send("private: pending")
+    return app
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+def test_recent_views_show_offline_and_catch_up(cluster, proxy, start_app, device, room, restarts):
+    cluster.publish(room, "draft", "mistake")
+    app = start_app()
+    visit(app, device, room)
+    app.take_offline(proxy)
+    if restarts:
+        app.close()
+        app = start_app()
+
+    timeline = Timeline(app, device, room)
+    inbox = Inbox(app, device)
+    timeline.expect(("draft", "sent"), ("mistake", "sent"))
+    inbox.wait(lambda value: [item["room"] for item in value.get("rooms") or []] == [room])
+    for view in (timeline, inbox):
+        view.wait(lambda value: value["status"] == "ready" and value.get("cached"))
+
+    cluster.call("edit", room=room, key=new_key(), seq="2", body="final")
+    cluster.call("erase", room=room, key=new_key(), seq="3")
+    proxy.heal()
+    assert [message["body"] for message in timeline.assert_current()] == ["final", None]
+    inbox.assert_current()
+
+
+def test_lost_access_drops_the_recent_copy(proxy, start_app, cluster, device, room, set_role):
+    cluster.publish(room, "private")
+    app = start_app()
+    visit(app, device, room)
+    app.close()
+    set_role("banned")
+
+    app = start_app()
+    assert not messages_of(Timeline(app, device, room).wait(lambda value: value["status"] == "failed"))
+    app.close()
+
+    proxy.disconnect()
+    app = start_app()
+    assert not app.failed()
+    assert not messages_of(Timeline(app, device, room).do("view_get"))
+
+
+@pytest.mark.parametrize("names_user", [True, False], ids=["named", "unnamed"])
+def test_another_user_leaves_the_store_alone(cluster, proxy, start_app, device, room, bob, used_app, names_user):
+    used_app.close()
+    other = start_app("bob", names_user)
+    if names_user:
+        assert_nothing_shows(other, device, room)
+    proxy.heal()
+    other.result(*other.publish(room, ["of bob"]))
+    assert [body for _, body in messages(cluster, room, "bob")] == ["of bob"]
+    assert not other.failed()
+    other.do("logout")
+    other.close()
+
+    app = start_app()
+    Timeline(app, device, room).expect(("private: read", "sent"), ("of bob", "sent"), ("private: pending", "sent"))
+    assert [entry["body"] for entry in app.failed()] == ["private: failed"]
+
+
+def test_a_first_token_of_another_user_sends_nothing(proxy, start_app, device, room, bob):
+    proxy.disconnect()
+    app = start_app()
+    Timeline(app, device, room).send("of ada")
+    app.do("set_token", token=token("bob"))
+    proxy.heal()
+    app.expect("state", state="closed")
+    assert not proxy.params("publish")
+
+
+def test_signing_out_clears_the_store(start_app, device, room, used_app, tmp_path):
+    used_app.do("logout")
+    used_app.close()
+    assert not [path for path in tmp_path.rglob("*") if path.is_file() and b"private:" in path.read_bytes()]
+    assert_nothing_shows(start_app(), device, room)
