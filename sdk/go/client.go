@@ -50,7 +50,8 @@ type Config struct {
 	// User and TenantID name the account before the first connection. With User, the client shows that account's stored
 	// views and failed messages while it is offline, and a token of another account closes it with [ErrUserChanged].
 	User string
-	// Store keeps pending and failed messages, and recent views if it is a [ViewStore]. By default all are in memory.
+	// Store keeps pending and failed messages, and with User a [ViewStore] also keeps recent views. By default all
+	// are in memory.
 	Store Store
 	// RecentViews is the number of timelines whose last page the client keeps, with the inbox, to show them at once.
 	// The default is 20. A negative number keeps nothing.

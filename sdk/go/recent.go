@@ -46,8 +46,10 @@ type recentView struct {
 
 // recentViews has what a new view shows until its first read. No other lock is taken while its lock is held.
 type recentViews struct {
-	// store is nil if the copies are in memory only.
-	store ViewStore
+	// store may be nil. Unless isDurable, the client only deletes from it: a program that gives a store for its outbox
+	// has not asked for the messages of other users on disk.
+	store     ViewStore
+	isDurable bool
 	// limit is the most timelines. If it is zero, nothing is kept.
 	limit int
 	wake  chan struct{}
@@ -69,6 +71,7 @@ func loadRecentViews(ctx context.Context, config Config) (r *recentViews, err er
 	}
 	if store, ok := config.Store.(ViewStore); ok {
 		r.store = store
+		r.isDurable = config.User != "" && r.limit > 0
 		r.unclaimed, err = store.LoadViews(ctx)
 	}
 	return r, err
@@ -84,9 +87,9 @@ func (r *recentViews) adopt(account owner) {
 			continue
 		}
 
-		// A copy is deleted if it is unreadable, or if an earlier server has left its tenant in doubt.
+		// A copy is deleted if this client would not keep it current, or cannot read it.
 		var view recentView
-		if r.limit == 0 || key.owner != account || json.Unmarshal(value, &view) != nil {
+		if !r.isDurable || json.Unmarshal(value, &view) != nil {
 			r.unsaved[key] = true
 			continue
 		}
@@ -145,7 +148,7 @@ func (r *recentViews) remove(key viewKey) {
 }
 
 func (r *recentViews) markUnsaved(key viewKey) {
-	if r.store != nil {
+	if r.isDurable {
 		r.unsaved[storedKey{r.account, key}] = true
 		wakeUp(r.wake)
 	}
@@ -206,7 +209,6 @@ func (r *recentViews) save(ctx context.Context) error {
 	r.mu.Lock()
 	keys := maps.Clone(r.unsaved)
 	views := maps.Clone(r.views)
-	account := r.account
 	clear(r.unsaved)
 	r.mu.Unlock()
 	if len(keys) == 0 {
@@ -218,7 +220,7 @@ func (r *recentViews) save(ctx context.Context) error {
 	for key := range keys {
 		name, _ := json.Marshal(key)
 		values[string(name)] = nil
-		if view, found := views[key.viewKey]; found && key.owner == account {
+		if view, found := views[key.viewKey]; found && r.isDurable {
 			values[string(name)], _ = encode(view)
 		}
 	}

@@ -24,6 +24,7 @@ func TestTheEdgeChecksAPositionFromBeforeARecovery(t *testing.T) {
 	client := e.start(Config{})
 	e.reply(e.accept(), `{"user":"ada","cluster":"c2","recoveries":1,"ping_ms":600000,"server_time":"1",
 		"limits":{"frame":65536,"inflight":8,"questions":2}}`)
+	e.reply(e.expect("whoami"), `{"user":"ada"}`)
 	options := &SubscribeOptions{Since: &Position{Cluster: "c1", Epoch: 1, Seq: 5, Chain: "aa"}}
 	subscribed := background(func() (*Subscription, error) { return client.Subscribe(e.ctx, "r", options) })
 	request := e.expect("subscribe")

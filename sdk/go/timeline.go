@@ -182,7 +182,7 @@ func (t *Timeline) request(at Anchor) {
 func (t *Timeline) MarkRead(ctx context.Context) error {
 	marker := Message{Room: t.room, Parent: t.options.Thread}
 	var last *Pending
-	t.view.locked(func() { marker.Read, marker.KnownEpoch, last = t.state.highestSeq(), t.state.epoch, t.marker })
+	t.view.locked(func() { marker.Read, marker.KnownEpoch, last = t.state.readSeq(), t.state.epoch, t.marker })
 	if marker.Read == 0 || last != nil && last.includes(marker) {
 		return context.Cause(t.view.ctx)
 	}

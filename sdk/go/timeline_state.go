@@ -182,7 +182,12 @@ func (s *timelineState) isGlobal() bool { return len(s.rows) > 0 && s.rows[0].me
 // needsReload reports whether retention has emptied the window but not the room, so that a new message has no known place.
 func (s *timelineState) needsReload() bool { return len(s.rows) == 0 && s.more[older] }
 
-func (s *timelineState) highestSeq() (seq uint64) {
+// readSeq returns the marker for a user who has seen the window.
+func (s *timelineState) readSeq() (seq uint64) {
+	if s.omitsReplies && !s.more[newer] {
+		// Otherwise the newest replies would keep the room unread.
+		seq = s.head
+	}
 	for _, row := range s.rows {
 		seq = max(seq, row.message.Seq)
 	}

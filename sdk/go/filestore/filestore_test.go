@@ -1,6 +1,7 @@
 package filestore
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -63,6 +64,47 @@ func TestGoldenFilesLoad(t *testing.T) {
 			t.Errorf("%s: loaded %+v, %v", name, loaded, err)
 		}
 	}
+}
+
+func TestTheGoldenFileWithViewsAndFailuresShowsOffline(t *testing.T) {
+	folder := t.TempDir()
+	if err := os.CopyFS(folder, os.DirFS("testdata")); err != nil {
+		t.Fatal(err)
+	}
+	store := must(Open(filepath.Join(folder, "views.db")))
+	defer store.Close()
+
+	// Without a token, the client never dials.
+	noToken := func(ctx context.Context) (string, error) { <-ctx.Done(); return "", ctx.Err() }
+	config := tigerchat.Config{Edges: []string{"ws://edge.invalid"}, Token: noToken, Store: store, User: "ada"}
+	client := must(tigerchat.New(t.Context(), config))
+	defer client.Close()
+
+	var got []any
+	for _, m := range must(client.Timeline("r", nil)).Snapshot().Messages {
+		got = append(got, m.Text(), m.Status, m.Blocked)
+	}
+	failure := client.Failed()[0]
+	got = append(got, failure.Message.Body, errors.Is(failure.Err, tigerchat.ErrRoomUnknown))
+	got = append(got, must(client.InboxView(nil)).Snapshot().Rooms[0].Title)
+
+	want := []any{
+		"edited", tigerchat.MessageSent, false,
+		"of eve", tigerchat.MessageSent, true,
+		"waiting", tigerchat.MessagePending, false,
+		`"refused"`, true,
+		"Team",
+	}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v", got)
+	}
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
 }
 
 func TestAnotherFileIsLeftAlone(t *testing.T) {
