@@ -91,9 +91,9 @@ def bob(cluster, room):
 def start_app(launch, proxy, user, tmp_path):
     """Starts a driver that names its user. All of a test's drivers have the same store."""
 
-    def start(user=user, names_user=True):
+    def start(user=user, names_user=True, token_user=None):
         driver = launch()
-        driver.tokens = lambda: token(user)
+        driver.tokens = lambda: token(token_user or user)
         driver.send(
             "connect", edges=proxy.urls, outbox=str(tmp_path / "store"), **({"user": user} if names_user else {})
         )

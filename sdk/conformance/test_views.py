@@ -132,6 +132,6 @@ def test_server_without_people(proxy, launch, device, room):
     assert driver.error(driver.start("publish", room=room, body="refused", mentions=["bob"]))[1] == "unsupported"
     timeline = Timeline(driver, device, room)
     timeline.send("plain")
-    timeline.expect(("plain", "sent"))
+    timeline.expect(("plain", "sent"), ("refused", "failed"))
     assert totals(Inbox(driver, device)) == (1, 0, 0)
     assert not proxy.params("blocks")

@@ -28,7 +28,7 @@ func (c *Client) MarkAllRead(ctx context.Context, room string) (ReadMarker, erro
 	}
 	// The user has seen nothing of the room, so the marker stays.
 	info, err := c.RoomInfo(ctx, room)
-	return ReadMarker{info.Commit, info.Read, info.Unread}, err
+	return ReadMarker{Commit: info.Commit, Seq: info.Read, Unread: info.Unread}, err
 }
 
 func (c *Client) mark(ctx context.Context, marker Message, toHeadOn *conn) (ReadMarker, error) {

@@ -154,6 +154,12 @@ func (r *recentViews) markUnsaved(key viewKey) {
 	}
 }
 
+func (r *recentViews) drop(key viewKey) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.remove(key)
+}
+
 // dropRoom forgets a room that the user has lost, or that was replaced.
 func (r *recentViews) dropRoom(room string) {
 	r.mu.Lock()

@@ -170,7 +170,10 @@ func (t *Timeline) JumpTo(ctx context.Context, at Anchor) error {
 
 func (t *Timeline) request(at Anchor) {
 	t.view.locked(func() { t.wanted = &at })
+	t.nudge()
+}
 
+func (t *Timeline) nudge() {
 	t.client.mu.Lock()
 	defer t.client.mu.Unlock()
 	t.subscription.nudge()
@@ -271,7 +274,9 @@ func (t *Timeline) follow(ctx context.Context) error {
 
 	l := &loader{Timeline: t, ctx: ctx, cluster: conn.session.Cluster, turn: make(chan struct{}, 1)}
 	err = l.run(conn)
-	if _, isRefusal := errors.AsType[Code](err); isRefusal && !errors.Is(err, ErrClosed) {
+	if isAny(err, ErrParentUnknown) {
+		t.client.recent.drop(t.key())
+	} else if _, isRefusal := errors.AsType[Code](err); isRefusal && !errors.Is(err, ErrClosed) {
 		t.client.recent.dropRoom(t.room)
 	}
 	return err
@@ -292,7 +297,6 @@ func (t *Timeline) load(ctx context.Context, side side) error {
 	err := l.inTurn(ctx, func() error {
 		var end *TimelineMessage
 		t.view.locked(func() { end = t.state.end(side) })
-		defer t.keep()
 		if t.options.Thread != 0 {
 			return l.extend(ctx, side, end.ThreadSeq)
 		}
@@ -302,5 +306,8 @@ func (t *Timeline) load(ctx context.Context, side side) error {
 		// The timeline has started again or has ended, so the page is not needed.
 		return context.Cause(t.view.ctx)
 	}
+
+	// Only the view's goroutine writes the recent copy, so that none outlives the loss of access.
+	t.nudge()
 	return err
 }

@@ -31,6 +31,16 @@ def test_reading_a_thread_marks_only_that_thread(client, device, room, user, bob
     unread_replies(timeline, 2)
 
 
+def test_a_timeline_without_replies_clears_the_room_but_no_thread(client, device, room, bob):
+    bob("reply", parent=bob("root")["seq"])
+    timeline = Timeline(client, device, room, replies=False)
+    unread_replies(timeline, 1)
+
+    timeline.do("view_read")
+    wait_until("the room is read", lambda: device("room_info", room=room, consistency="linearizable")["unread"] == 0)
+    assert timeline.assert_current()[0]["unread_replies"] == 1
+
+
 def test_a_thread_that_was_read_elsewhere_while_offline(cluster, proxy, client, device, room, bob):
     root = bob("root")["seq"]
     reply = bob("reply", parent=root)["seq"]

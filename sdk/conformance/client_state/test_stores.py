@@ -3,7 +3,7 @@
 import pytest
 
 from checks import messages
-from cluster import new_key, token, wait_until
+from cluster import new_key, wait_until
 from views import Inbox, Timeline, messages_of
 
 
@@ -95,9 +95,8 @@ def test_another_user_leaves_the_store_alone(cluster, proxy, start_app, device, 
 
 def test_a_first_token_of_another_user_sends_nothing(proxy, start_app, device, room, bob):
     proxy.disconnect()
-    app = start_app()
+    app = start_app(token_user="bob")
     Timeline(app, device, room).send("of ada")
-    app.do("set_token", token=token("bob"))
     proxy.heal()
     app.expect("state", state="closed")
     assert not proxy.params("publish")
