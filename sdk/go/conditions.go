@@ -20,12 +20,16 @@ const (
 	// FeaturePeople means that the server has profiles, mentions, read receipts, blocks, reports, hidden and silenced
 	// rooms, and the export and deletion of users. Without it, these fail with [ErrUnsupported].
 	FeaturePeople = "people"
+	// FeatureAccounts means that the server marks deleted users, and leaves the reactions of blocked users out of pages.
+	FeatureAccounts = "accounts"
 	// FeatureAttention means thread markers, levels of notification, mentions of a room, and background subscriptions.
 	FeatureAttention = "attention"
 	// FeatureGlobal means that the server has global rooms. Without it, their options fail with [ErrUnsupported].
 	FeatureGlobal = "global"
 	// FeatureEncryption means end-to-end encrypted rooms, and devices.
 	FeatureEncryption = "encryption"
+	// FeatureContent means that the server forwards and removes files, lists reactions, and does not count erased replies.
+	FeatureContent = "content"
 	// FeatureAttachments means that the server has a store for files.
 	FeatureAttachments = "attachments"
 )
