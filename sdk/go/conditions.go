@@ -24,6 +24,8 @@ const (
 	FeatureAccounts = "accounts"
 	// FeatureAttention means thread markers, levels of notification, mentions of a room, and background subscriptions.
 	FeatureAttention = "attention"
+	// FeatureAccounts means marks of deleted users, the options of [DeleteOptions] beyond Erase, and [NewRoom.SkipBlocked].
+	FeatureAccounts = "accounts"
 	// FeatureGlobal means that the server has global rooms. Without it, their options fail with [ErrUnsupported].
 	FeatureGlobal = "global"
 	// FeatureEncryption means end-to-end encrypted rooms, and devices.
@@ -128,6 +130,8 @@ func (p params) feature(method string) string {
 	case p.has("mention_room"), p.has("notify"), p.has("around_unread"), string(p["replies"]) == "false",
 		method == "read" && p.has("thread"):
 		return FeatureAttention
+	case string(p["skip_blocked"]) == "true", string(p["keep_settings"]) == "true", string(p["appoint_owners"]) == "true":
+		return FeatureAccounts
 	case p.needsPeople(method):
 		return FeaturePeople
 	case p.has("regions"), p.has("detach"), p.has("home"), string(p["global"]) == "true":

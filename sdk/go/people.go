@@ -22,6 +22,8 @@ type Profile struct {
 	Name   string          `json:"name,omitzero"`
 	Avatar string          `json:"avatar,omitzero"`
 	Meta   json.RawMessage `json:"meta,omitzero"`
+	// Deleted means that the user was deleted, and has had no profile since.
+	Deleted bool `json:"deleted,omitzero"`
 }
 
 // ProfileChange has the parts of a profile to set. A nil field changes nothing, and an empty string removes its part.
@@ -129,6 +131,16 @@ type ExportPage struct {
 	Rooms   []ExportedRoom  `json:"rooms,omitempty"`
 	Blocks  []string        `json:"blocks,omitempty"`
 	Entries []ExportedEntry `json:"entries,omitempty"`
+	// Inbox has the user's settings, also for rooms that they have left.
+	Inbox []ExportedSettings `json:"inbox,omitempty"`
+}
+
+// ExportedSettings are a user's inbox settings for a room.
+type ExportedSettings struct {
+	Room     string `json:"room"`
+	Hidden   bool   `json:"hidden,omitzero"`
+	Silenced bool   `json:"silenced,omitzero"`
+	Notify   string `json:"notify,omitzero"`
 }
 
 // ExportedRoom is a room in which the user is a member or is banned.
@@ -166,6 +178,10 @@ func (a API) ExportUser(ctx context.Context, user string) iter.Seq2[ExportPage, 
 type DeleteOptions struct {
 	// Erase also erases all that the user wrote, except in immutable rooms.
 	Erase bool `json:"erase,omitzero"`
+	// KeepSettings spares the titles and metadata of rooms that others use. It needs [FeatureAccounts].
+	KeepSettings bool `json:"keep_settings,omitzero"`
+	// AppointOwners gives each room whose last owner the user is a new owner. It needs [FeatureAccounts].
+	AppointOwners bool `json:"appoint_owners,omitzero"`
 }
 
 // DeleteUser revokes a user's tokens and removes their profile. The server then ends their memberships and blocks in
@@ -195,6 +211,16 @@ type Deletion struct {
 	Erased    int `json:"erased"`
 	// Kept has all immutable rooms in which it has found entries to erase.
 	Kept []string `json:"kept"`
+	// Rooms has all rooms that have lost a setting or their last owner.
+	Rooms []AffectedRoom `json:"rooms,omitempty"`
+}
+
+// AffectedRoom is what a user's deletion has done to a room besides leaving it.
+type AffectedRoom struct {
+	Room            string `json:"room"`
+	SettingsCleared bool   `json:"settings_cleared"`
+	Ownerless       bool   `json:"ownerless"`
+	OwnerAppointed  bool   `json:"owner_appointed"`
 }
 
 // Deletion returns the progress of a user's latest deletion. It needs a server token.
@@ -203,21 +229,29 @@ func (a API) Deletion(ctx context.Context, user string) (Deletion, error) {
 	for members := (object{"user": user}); ; {
 		page, err := invoke[struct {
 			Deletion
-			More bool
+			More      bool
+			MoreRooms bool `json:"more_rooms"`
 		}](ctx, a, "user_deletion", members)
 		if err != nil {
 			return Deletion{}, err
 		}
 		// The state is that of the first page, so the list of a finished deletion is complete.
-		if members["after"] == nil {
+		if len(members) == 1 {
 			deletion = page.Deletion
 		} else {
 			deletion.Kept = append(deletion.Kept, page.Kept...)
+			deletion.Rooms = append(deletion.Rooms, page.Rooms...)
 		}
-		if !page.More || len(page.Kept) == 0 {
+		if !page.MoreRooms && (!page.More || len(page.Kept) == 0) {
 			return deletion, nil
 		}
-		members["after"] = page.Kept[len(page.Kept)-1]
+
+		if len(page.Kept) > 0 {
+			members["after"] = page.Kept[len(page.Kept)-1]
+		}
+		if len(page.Rooms) > 0 {
+			members["rooms_after"] = page.Rooms[len(page.Rooms)-1].Room
+		}
 	}
 }
 

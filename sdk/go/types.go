@@ -176,6 +176,8 @@ type NewRoom struct {
 	Regions []string `json:"regions,omitempty"`
 	// Encrypted makes a private room end-to-end encrypted. This package cannot read or write its messages.
 	Encrypted bool `json:"encrypted,omitzero"`
+	// SkipBlocked leaves out the members who have blocked the caller. It needs [FeatureAccounts].
+	SkipBlocked bool `json:"skip_blocked,omitzero"`
 }
 
 // NewMember is a first member of a room. The default role is [RoleMember].
@@ -241,6 +243,8 @@ type RoomInfo struct {
 	Encrypted bool   `json:"encrypted,omitzero"`
 	// Basis is the latest fence of an encrypted room.
 	Basis uint64 `json:"basis,string,omitzero"`
+	// DeletedUsers counts the users of a direct room who have been deleted.
+	DeletedUsers int `json:"deleted_users,omitzero"`
 }
 
 // HistoryQuery selects a page of history. Give at most one position, or both times; without any, the page has the
@@ -368,6 +372,10 @@ type InboxRoom struct {
 	// LastBlocked means that the user has blocked the author of Last. Only an [InboxView] sets it.
 	LastBlocked bool `json:"last_blocked,omitzero"`
 	Encrypted   bool `json:"encrypted,omitzero"`
+	// DeletedUsers counts the users of a direct room who have been deleted.
+	DeletedUsers int `json:"deleted_users,omitzero"`
+	// Meta is nil if the room has none. The pointer keeps the type comparable.
+	Meta *json.RawMessage `json:"meta,omitzero"`
 }
 
 // InboxChange is the user's new state in a room of their inbox. One that becomes hidden is Removed and Hidden.

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::ids::Seq;
+use super::ids::{RoomId, Seq};
 use super::keys::entryless;
 use super::members::roles_and_bans::MemberRequest;
 use super::messages::ReadAt;
@@ -13,7 +13,7 @@ use super::state::Phase;
 use super::{Chat, Done, Turn, name_excess};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{CONTENT_TYPE_MAX, Command, JSON, Outcome, Publish, ROOM_NAME_MAX};
-use crate::wire::rooms::{Action, Change, Finding, Guard, Role, Subject};
+use crate::wire::rooms::{Action, Change, Finding, Guard, Role, Subject, Variant};
 
 impl Chat {
     /// Executes a command, or refuses it without any effect if it reads a row that was not fetched.
@@ -90,7 +90,7 @@ impl Chat {
             Action::Split(tenant, step) => self.take_split_step(turn, tenant, step),
             Action::TrackChanges => self.track_changes(turn),
             Action::Person(subject, ref change) => self
-                .change_person(turn, subject, change, feed)
+                .change_person(turn, subject, change, guard.and_then(|it| it.variant), feed)
                 .inspect(|it| self.remember_final(turn, key(), it.time)),
         };
 
@@ -139,6 +139,29 @@ impl Chat {
             return first;
         }
 
+        match *change {
+            Change::Create { kind, settings, members }
+                if guard.is_some_and(|it| it.variant == Some(Variant::SkipsBlockers)) =>
+            {
+                let mut buffer = Vec::new();
+                let members = self.without_blockers(turn, entry, members, &mut buffer);
+                self.apply_change(turn, entry, id, &Change::Create { kind, settings, members }, guard, feed)
+            }
+            _ => self.apply_change(turn, entry, id, change, guard, feed),
+        }
+    }
+
+    /// Executes a change whose entry is well-formed and no retry.
+    fn apply_change(
+        &mut self,
+        turn: Turn,
+        entry: &Publish<'_>,
+        id: Option<RoomId>,
+        change: &Change<'_>,
+        guard: Option<&Guard<'_>>,
+        feed: &mut Vec<u8>,
+    ) -> Done {
+        let variant = guard.and_then(|it| it.variant);
         let regions = guard.and_then(|it| it.regions);
         let basis = guard.and_then(|it| it.basis);
         let roles =
@@ -151,17 +174,19 @@ impl Chat {
                     members,
                     regions: roles,
                     is_encrypted: basis.is_some(),
+                    variant,
                 };
                 self.create(turn, entry, id, &room, feed)
             }
-            (Change::Report, _) => self.add_report(turn, entry, id, feed),
+            (Change::Report, _) => self.add_report(turn, entry, id, None, feed),
+            (Change::QuotingReport(quote), _) => self.add_report(turn, entry, id, Some(&quote), feed),
             (_, None) => Err(self.absent_room(turn, entry.tenant, entry.room).into()),
             (Change::Update(settings), Some(id)) => match regions {
                 Some(regions) => self.update_regions(turn, entry, id, regions, feed),
                 None => self.update(turn, entry, id, &settings, feed),
             },
             (Change::Member { user, role, mute_s }, Some(id)) => {
-                self.set_member(turn, entry, id, MemberRequest { user, role, mute_s }, feed)
+                self.set_member(turn, entry, id, MemberRequest { user, role, mute_s, variant }, feed)
             }
             (Change::Depart, Some(id)) => self.remove_deleted(turn, entry, id, feed),
             (Change::Edit { epoch, head }, Some(id)) => {

@@ -18,6 +18,7 @@ use crate::store::rows::{RowTable, Source};
 use crate::wire::chat::Command;
 use crate::wire::codec::Reader;
 use crate::wire::global::GlobalChange;
+use crate::wire::people::PersonChange;
 use crate::wire::rooms::{Action, Change, DIRECT, Finding, Guarded, KIND_ROOM, Subject};
 
 /// A pass ends after this many commands that lack a block.
@@ -123,6 +124,9 @@ impl Chat {
         let id = self.rooms.find(&self.forest, tenant, room);
 
         self.fetch_people(&mut source, id, action);
+        if room.starts_with(DIRECT) && self.rules().accounts {
+            self.fetch_decisions(&mut source, id, action);
+        }
         if let Some(list) = guard.and_then(|guard| guard.mentions) {
             self.fetch_mentions(&mut source, action, list);
         }
@@ -178,12 +182,23 @@ impl Chat {
         used.map_or(Ok(()), |used| self.fetch_digest(&used, &keyed, blocks))
     }
 
+    /// Makes the choices that execution takes from the state before the entry, in direct rooms and the room of reports.
+    fn fetch_decisions(&mut self, source: &mut Source<'_>, id: Option<RoomId>, action: &Action<'_>) {
+        match (action, id) {
+            (Action::Person(subject, PersonChange::Withdraw(it)), Some(id)) => {
+                self.fetch_withdrawal(source, id, *subject, it);
+            }
+            _ => self.fetch_blockers(source, id, action),
+        }
+    }
+
     /// Blocks do not depend on the room, which an earlier command of the entry may create.
     fn fetch_people(&self, source: &mut Source<'_>, id: Option<RoomId>, action: &Action<'_>) {
         let subject @ Subject { room, user, .. } = action.subject();
         let changed = match *action {
             Action::Entry(_, Change::Create { members, .. }) => {
                 self.fetch_creation(source, subject, members);
+                self.fetch_succession(source, subject, id);
                 user
             }
             Action::Entry(_, Change::Member { user: added, .. }) => {
@@ -196,6 +211,10 @@ impl Chat {
             }
             Action::Attachment(_, change) => {
                 self.fetch_attachments(source, subject, change);
+                user
+            }
+            Action::Entry(_, Change::QuotingReport(ref quote)) => {
+                self.is_withdrawn(source, subject.tenant, quote);
                 user
             }
             Action::Entry(_, Change::Depart) => user,
@@ -216,6 +235,7 @@ impl Chat {
             Action::Entry(_, Change::Update(ref settings)) => self.fetch_update(source, id, settings),
             Action::Read(_, marker) => self.fetch_marker(source, id, marker),
             Action::Delete(..) | Action::Entry(_, Change::Depart) => {
+                self.absences(source, id);
                 self.fetch_roster(source, id, self.trims_read(id));
             }
             _ => {}

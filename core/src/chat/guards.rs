@@ -13,7 +13,11 @@ impl Chat {
     /// The outcome of a command that its guard keeps from being executed.
     pub(super) fn check_guard(&self, turn: Turn, action: &Action<'_>, guard: &Guard<'_>) -> Option<Done> {
         let lacks_attention = (guard.mentions_room || guard.is_background) && !turn.rules.attention;
-        if !turn.rules.guards || lacks_attention || !self.is_extended() {
+        if !turn.rules.guards
+            || lacks_attention
+            || !self.is_extended()
+            || (guard.variant.is_some() && !turn.rules.accounts)
+        {
             return Some(Err(turn.refused(ErrorCode::UpgradePending)));
         }
 

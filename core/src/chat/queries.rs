@@ -270,11 +270,28 @@ fn room_query(
             return search::find_key(chat, id, KeySearch { user, key, since, until }, blocks, page);
         }
         (RoomQuery::Inbox { tenant, before, limit }, _) => {
-            let query = InboxQuery { tenant, user, before, limit, patterns: None, is_hidden: false };
+            let query = InboxQuery {
+                tenant,
+                user,
+                before,
+                limit,
+                patterns: None,
+                is_hidden: false,
+                wants_details: false,
+            };
             return inbox::answer(chat, query, blocks, page);
         }
         (RoomQuery::InboxOf { tenant, before, limit, patterns, is_hidden }, _) => {
-            let query = InboxQuery { tenant, user, before, limit, patterns: Some(patterns), is_hidden };
+            let wants_details = wants_annotations;
+            let query = InboxQuery {
+                tenant,
+                user,
+                before,
+                limit,
+                patterns: Some(patterns),
+                is_hidden,
+                wants_details,
+            };
             return inbox::answer(chat, query, blocks, page);
         }
         (RoomQuery::Members { after, limit, .. }, Some(id)) => {

@@ -237,6 +237,10 @@ pub(super) struct Prefetched {
     pub(super) digests: Map,
     /// The counts of the unresolved read markers, by position and user.
     pub(super) markers: Map,
+    /// The encoded names of the members who have blocked an author, by direct room and author.
+    pub(super) blockers: Map,
+    /// The first report that quotes an entry or an author, by the prefix of its row.
+    pub(super) quoting_reports: Map,
     /// Whether a [miss](super::misses) in this entry is taken back.
     pub(super) refuses_misses: bool,
     /// The number of misses before the current command or step.

@@ -19,10 +19,14 @@ use super::upstream::{Answer, NOBODY, NewRead, Purpose, Question, Waiter, Waitin
 use crate::errors::ErrorCode;
 use crate::types::{Instant, ShardId, TenantId};
 use crate::wire::chat::{Erase, JSON, Key, MessageEvent, Outcome, Publish};
+use crate::wire::codec::Reader;
 use crate::wire::people::repair::{Deleted, Repair};
-use crate::wire::people::{AccountItem, Deletion, PeopleQuery, PersonChange, Place, Search, person_id};
+use crate::wire::people::{
+    AccountItem, Deletion, PeopleQuery, PersonChange, Place, REPORTS, RoomEffects, Search, Withdrawal,
+    person_id,
+};
 use crate::wire::rooms::{
-    Action, Change, Context, Finding, Guard, Guarded, KIND_MEMBER, Role, RoomCommand, Subject,
+    Action, Change, Context, Finding, Guard, Guarded, KIND_MEMBER, Role, RoomCommand, Subject, Variant,
 };
 
 /// The time for the revocation to reach all edges, and for the user's last writes to commit.
@@ -50,6 +54,8 @@ struct Job {
     /// What to store next, with the immutable room that was found since the last step.
     state: Deletion,
     kept: String,
+    /// The affected rooms of the current page that the result has already.
+    listed: Vec<(String, RoomEffects)>,
     stage: Stage,
     /// That of the step's reads and writes, and the stage's end.
     number: u64,
@@ -109,7 +115,7 @@ impl Deleter<'_> {
         }
         while let Some(at) = self.all.lists.iter().position(|(_, due)| *due <= now) {
             let (shard, _) = self.all.lists.swap_remove(at);
-            if !self.ask(shard, Purpose::Deletions, PeopleQuery::Deletions) {
+            if !self.ask(shard, Purpose::Deletions, PeopleQuery::Deletions { knows_options: true }) {
                 self.on_list(shard, None);
             }
         }
@@ -164,7 +170,17 @@ impl Deleter<'_> {
                     STALLED
                 });
                 let (user, kept, stage) = (user.into(), String::new(), Stage::Waiting);
-                self.all.jobs.push(Job { home, tenant, user, state, kept, stage, number: 0, due });
+                self.all.jobs.push(Job {
+                    home,
+                    tenant,
+                    user,
+                    state,
+                    kept,
+                    listed: Vec::new(),
+                    stage,
+                    number: 0,
+                    due,
+                });
             }
         }
     }
@@ -188,13 +204,16 @@ impl Deleter<'_> {
 
     fn read_on(&mut self, mut job: Job) {
         (job.state.step, job.kept) = (job.state.step + 1, String::new());
-        let Job { tenant, ref user, state: Deletion { place: from, erases, .. }, .. } = job;
+        let Job { tenant, ref user, state: Deletion { place: from, mode, .. }, .. } = job;
         let Some(&shard) = self.env.routing.shards_of(tenant).get(usize::from(from.shard.get())) else {
             return self.all.list_at(job.home, self.env.now.mono);
         };
-        let search = if erases > 0 { Search::Erasure } else { Search::Departure };
-        if self.ask(shard, Purpose::Deletion(job.number), PeopleQuery::Account { tenant, user, search, from })
-        {
+        let search = if mode.erases() { Search::Erasure } else { Search::Departure };
+        if self.ask(
+            shard,
+            Purpose::Deletion(job.number),
+            PeopleQuery::Account { tenant, user, search, from, mode: Some(mode) },
+        ) {
             self.keep(job, Stage::Reading, STALLED);
         } else {
             self.keep(job, Stage::Waiting, PAUSE);
@@ -206,12 +225,23 @@ impl Deleter<'_> {
         let Some(mut job) = self.take_running(number) else { return };
         let Some(Answer { head, mut items, .. }) = answer else { return self.leave(&job) };
         let Ok(end) = Place::decode(&mut items) else { return self.leave(&job) };
+        if job.state.mode.has_options() && head.thread[1] == 0 {
+            // The shard awaits release 4, and has ignored the options.
+            return self.leave(&job);
+        }
+        if let Some(pending) = self.list_affected(&job, items.clone()) {
+            let same_page = (pending > 0).then_some((job.state.place, 0));
+            return self.await_removals(job, pending, same_page);
+        }
+        job.listed.clear();
+
         let searched = if end.phase > 2 { 99 * u64::from(end.slot.get()) / head.thread[0].max(1) } else { 0 };
         let percent = (100 * u64::from(end.shard.get()) + searched) / u64::from(job.state.shards.get());
         let (mut pending, mut next) = (0, Some((end, percent as u8)));
         while let (Some(_), Ok(item)) = (next, AccountItem::decode(&mut items)) {
             match item {
                 AccountItem::Kept(room) => job.kept = room.into(),
+                AccountItem::Affected(..) => {}
                 _ if self.remove(shard, &job, item) => pending += 1,
                 _ => next = None,
             }
@@ -222,7 +252,80 @@ impl Deleter<'_> {
         if is_last_page && shard != job.home && head.thread[1] > 0 {
             if self.note(shard, &job) { pending += 1 } else { next = None }
         }
+        if next.is_some() && end.shard >= job.state.shards {
+            match self.withdraw_quotes(&job) {
+                Some(count) => pending += count,
+                None => next = None,
+            }
+        }
         self.await_removals(job, pending, next);
+    }
+
+    /// Lists a page's affected rooms in the result, because they cannot be found after the removals. Returns the number of
+    /// commands that it has submitted, or `None` if the result has all of these rooms.
+    fn list_affected(&mut self, job: &Job, mut items: Reader<'_>) -> Option<u32> {
+        let support = &self.shards.open(self.env, self.rooms, job.home).upstream.support;
+        if !support.rules().accounts {
+            return (!support.is_loaded()).then_some(0);
+        }
+
+        let subject = Subject { tenant: job.tenant, room: "", user: &job.user };
+        let mut pending = None;
+        while let Ok(item) = AccountItem::decode(&mut items) {
+            if let AccountItem::Affected(room, effects) = item
+                && !job.listed.iter().any(|(name, listed)| name == room && *listed == effects)
+            {
+                let change = PersonChange::Affect { deletion: job.state.id.get(), room, effects };
+                *pending.get_or_insert(0) +=
+                    u32::from(self.submit(job.home, job, Action::Person(subject, change), None));
+            }
+        }
+        pending
+    }
+
+    /// Erases the next report that quotes the user. Returns the number of commands, or `None` if it has to wait.
+    fn withdraw_quotes(&mut self, job: &Job) -> Option<u32> {
+        let shard = self.env.routing.route(job.tenant, REPORTS).ok()?;
+        let support = &self.shards.open(self.env, self.rooms, shard).upstream.support;
+        if !support.rules().accounts {
+            return support.is_loaded().then_some(0);
+        }
+
+        let mut withdrawal = Withdrawal { bars_late_reports: true, ..Withdrawal::default() };
+        self.env.random.fill_bytes(&mut withdrawal.salt);
+        self.submit(shard, job, withdrawal.action(job.tenant, &job.user), None).then_some(1)
+    }
+
+    /// Submits an entry of the user that changes a member.
+    fn change_member(
+        &mut self,
+        shard: ShardId,
+        job: &Job,
+        room: &str,
+        key: Key,
+        change: Change<'_>,
+        guard: Guard<'_>,
+    ) -> bool {
+        let departure = Change::Member { user: &job.user, role: Some(Role::None), mute_s: None };
+        let body = &documents::change_body(
+            if matches!(change, Change::Depart) { &departure } else { &change },
+            &guard,
+            0,
+        );
+        let mut entry = Publish {
+            tenant: job.tenant,
+            room,
+            user: &job.user,
+            key,
+            kind: KIND_MEMBER,
+            parent: 0,
+            expect_seq: None,
+            salt: [0; 16],
+            content_type: JSON,
+            body,
+        };
+        self.env.random.fill_bytes(&mut entry.salt);
+        self.submit(shard, job, Action::Entry(entry, change), Some(guard))
     }
 
     fn note(&mut self, shard: ShardId, job: &Job) -> bool {
@@ -230,7 +333,7 @@ impl Deleter<'_> {
         let deleted = Deleted {
             person: person_id(job.tenant, &job.user),
             time: job.state.id,
-            erases: job.state.erases,
+            mode: job.state.mode.appointing_owners(false),
         };
         self.submit(
             shard,
@@ -246,22 +349,19 @@ impl Deleter<'_> {
         // With the same key on every edge, a late command finds its first result.
         let key = |epoch: u64, seq: u64| Key::opaque(&format!("deletion {} {epoch} {seq}", job.state.id));
         match item {
-            AccountItem::Room { room, epoch, .. } => {
-                let body = &documents::change_body(
-                    &Change::Member { user, role: Some(Role::None), mute_s: None },
-                    &Guard::default(),
-                    0,
-                );
-                let (key, kind, parent, expect_seq, content_type) =
-                    (key(epoch, 0), KIND_MEMBER, 0, None, JSON);
-                let entry =
-                    Publish { tenant, room, user, key, kind, parent, expect_seq, salt, content_type, body };
-                self.submit(
-                    shard,
-                    job,
-                    Action::Entry(entry, Change::Depart),
-                    Some(Guard { epoch: Some(epoch), ..Guard::default() }),
-                )
+            AccountItem::Room { room, epoch, role, .. } => {
+                // The removal of mere settings must not use up the key of a departure.
+                let key = key(epoch, if role.is_member() { 0 } else { u64::MAX });
+                let guard = Guard { epoch: Some(epoch), ..Guard::default() };
+                self.change_member(shard, job, room, key, Change::Depart, guard)
+            }
+            AccountItem::NewOwner { room, epoch, user } => {
+                // An earlier step may have appointed a user who has stepped down since.
+                let key = Key::opaque(&format!("appointment {} {}", job.state.id, job.state.step));
+                let change = Change::Member { user, role: Some(Role::Owner), mute_s: None };
+                let guard =
+                    Guard { epoch: Some(epoch), variant: Some(Variant::AppointsOwner), ..Guard::default() };
+                self.change_member(shard, job, room, key, change, guard)
             }
             AccountItem::Block { user: blocked, stamp } => {
                 let change = PersonChange::Block { user: blocked, is_on: false, stamp: stamp + 1 };
@@ -294,7 +394,10 @@ impl Deleter<'_> {
                 Action::Person(Subject { tenant, room, user }, PersonChange::ClearTexts),
                 None,
             ),
-            AccountItem::Profile(_) | AccountItem::Kept(_) => false,
+            AccountItem::Profile(_)
+            | AccountItem::Kept(_)
+            | AccountItem::Affected(..)
+            | AccountItem::Inbox(..) => false,
         }
     }
 
@@ -316,9 +419,22 @@ impl Deleter<'_> {
         match (job.stage, outcome.error) {
             (Stage::Removing { pending, next }, error) => {
                 let is_new = error.is_none() && !outcome.duplicate;
-                job.state.rooms_left += u64::from(is_new && matches!(action, Action::Entry(..)));
+                job.state.rooms_left +=
+                    u64::from(is_new && matches!(action, Action::Entry(_, Change::Depart)));
                 job.state.erased += u64::from(is_new && matches!(action, Action::Moderate(_)));
-                self.await_removals(job, pending - 1, next.filter(|_| error.is_none()));
+
+                let added = match *action {
+                    _ if error.is_some() => None,
+                    Action::Person(_, PersonChange::Withdraw(_)) if !Withdrawal::is_complete(outcome) => {
+                        self.withdraw_quotes(&job)
+                    }
+                    Action::Person(_, PersonChange::Affect { room, effects, .. }) => {
+                        job.listed.push((room.into(), effects));
+                        Some(0)
+                    }
+                    _ => Some(0),
+                };
+                self.await_removals(job, pending - 1 + added.unwrap_or(0), added.and(next));
             }
             (_, None) => self.read_on(job),
             (_, Some(ErrorCode::Overloaded)) => self.keep(job, Stage::Waiting, PAUSE),

@@ -34,4 +34,4 @@ pub mod webhooks;
 pub(crate) use tigerchat_protocol::hex;
 
 #[doc(hidden)]
-pub use self::people::{PersonChange, repair::Repair};
+pub use self::people::{PersonChange, Withdrawal, repair::Repair};

@@ -4,16 +4,36 @@ mod accounts;
 mod authors;
 mod blocks;
 mod devices;
+mod direct_rooms;
 mod inbox;
 mod profiles;
+mod quotes;
 mod reports;
 mod room_texts;
+mod shared_rooms;
 
 use serde_json::{Value, json};
 
 use crate::rooms::{harness_of_release, team};
 use crate::support::gateway::Harness;
 use crate::support::users::User;
+
+/// The first row of a user's inbox.
+fn first_row(harness: &mut Harness, user: &mut User) -> Value {
+    user.ok(harness, "rooms", json!({"consistency": "linearizable"}))["rooms"][0].take()
+}
+
+fn open_direct(harness: &mut Harness, user: &mut User, others: &[&str]) -> String {
+    user.ok(harness, "direct_open", json!({"users": others}))["room"].as_str().unwrap().into()
+}
+
+/// Deletes ada, and returns the result.
+fn delete_ada(harness: &mut Harness, mut options: Value) -> Value {
+    let mut server = harness.user(1, "server");
+    options["user"] = "ada".into();
+    server.ok(harness, "user_delete", options);
+    accounts::finished(harness, &mut server)
+}
 
 fn mention(harness: &mut Harness, author: &mut User, room: &str, users: &[&str]) -> Value {
     harness.pass(1);
@@ -36,4 +56,16 @@ fn a_shard_of_an_earlier_release_refuses_them_for_the_time_being() {
     ] {
         assert_eq!(ada.error(harness, method, members), "upgrade_pending", "{method}");
     }
+}
+
+#[test]
+fn a_shard_of_release_3_does_not_ignore_an_option() {
+    let harness = &mut harness_of_release(3);
+    harness.pass(2_000);
+    let mut server = harness.user(0, "server");
+
+    let order = json!({"user": "ada", "erase": true, "keep_settings": true});
+    assert_eq!(server.error(harness, "user_delete", order), "upgrade_pending");
+    let room = json!({"as": "ada", "room": "team", "skip_blocked": true});
+    assert_eq!(server.error(harness, "room_create", room), "upgrade_pending");
 }

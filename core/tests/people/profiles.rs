@@ -50,3 +50,14 @@ fn profiles_cannot_fill_the_file() {
     assert_eq!(refusal.unwrap(), "quota_exceeded");
     assert_eq!([set(harness, 0, json!(null)), set(harness, 0, json!(1))], [None, None]);
 }
+
+#[test]
+fn null_keeps_an_avatar_and_an_empty_string_removes_it() {
+    let harness = &mut harness();
+    let mut ada = harness.user(0, "ada");
+    ada.ok(harness, "user_set", json!({"avatar": "a.png"}));
+    for (avatar, expected) in [(json!(null), json!("a.png")), (json!(""), json!(null))] {
+        ada.ok(harness, "user_set", json!({"name": "Ada", "avatar": avatar}));
+        assert_eq!(ada.ok(harness, "users", json!({"users": ["ada"]}))["users"][0]["avatar"], expected);
+    }
+}

@@ -26,3 +26,13 @@ fn a_report_reaches_only_the_backend_once_and_can_be_erased() {
     server.ok(harness, "erase", json!({"room": "@reports", "seq": 1}));
     assert!(!server.ok(harness, "history", json!({"room": "@reports"})).to_string().contains("reason"));
 }
+
+#[test]
+fn the_reports_are_an_empty_page_before_the_first() {
+    let harness = &mut harness();
+    let mut ada = harness.user(0, "ada");
+    let mut server = harness.user(1, "server");
+    assert_eq!(server.ok(harness, "history", json!({"room": "@reports"}))["messages"], json!([]));
+    assert_eq!(server.error(harness, "history", json!({"room": "other"})), "room_unknown");
+    assert_eq!(ada.error(harness, "history", json!({"room": "@reports"})), "not_member");
+}

@@ -5,11 +5,12 @@ import type { Feature } from "./protocol.js";
 
 export function featuresFor(method: string, params: object): Feature[] {
   const { mentions, markers, hidden, regions, detach, home, global, encrypted, basis, attachments } = params as { mentions?: string[]; [member: string]: unknown };
-  const { mention_room, notify, around_unread, replies, thread } = params as Record<string, unknown>;
+  const { mention_room, notify, around_unread, replies, thread, skip_blocked, keep_settings, appoint_owners } = params as Record<string, unknown>;
   const needs: Record<string, unknown> = {
     conditions: conditionsOf(method, params).length,
     people: method === "edit" ? mentions : mentions?.length || markers || (method === "rooms" && hidden),
     attention: mention_room || notify || around_unread || replies === false || (method === "read" && thread),
+    accounts: skip_blocked || keep_settings || appoint_owners,
     global: regions || detach || home || global,
     encryption: encrypted || basis,
     attachments,

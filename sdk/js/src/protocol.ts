@@ -166,6 +166,8 @@ export interface NewRoom extends RoomSettings {
   /** `private` by default. */
   kind?: "open" | "private";
   members?: (string | { user: string; role?: Role })[];
+  /** Leaves out the members who have blocked the caller, instead of failing with `blocked`. It needs the feature "accounts". */
+  skip_blocked?: boolean;
   /** Makes it a global room of this cluster's region and some of its peers. Without the feature "global", the call fails with `unsupported`. */
   regions?: readonly string[];
   /** Only `tigerchat-e2ee` can then write and read its messages. */
@@ -195,6 +197,8 @@ export interface SignedReceipt {
 
 export interface RoomInfo extends Op, InboxFlags {
   kind: RoomKind;
+  /** The number of a direct room's users who have been deleted. */
+  deleted_users?: number;
   title: string;
   meta: Json;
   slow_mode: number;
@@ -285,6 +289,10 @@ export interface InboxRoom extends InboxState {
   last: (RoomEvent & { blocked?: boolean }) | null;
   /** All users of a direct room, sorted, if the server lists "direct_users". */
   users?: string[];
+  /** The number of a direct room's users who have been deleted. */
+  deleted_users?: number;
+  /** Absent if the room has none. */
+  meta?: Json;
   encrypted?: true;
 }
 
@@ -389,12 +397,17 @@ export interface Profile {
   name?: string;
   avatar?: string;
   meta?: Json;
+  /** The user was deleted, and has had no profile since. */
+  deleted?: true;
 }
 
-/** An absent member stays. An empty `name` or `avatar`, or a `meta` of `null`, is removed. */
+/** An absent field stays. */
 export interface ProfileChange {
+  /** `""` removes it. `null` counts as absent. */
   name?: string;
+  /** `""` removes it. `null` counts as absent. */
   avatar?: string;
+  /** `null` removes it. */
   meta?: unknown;
   /** With a server token: whose profile it is. */
   user?: string;
@@ -404,6 +417,8 @@ export interface ExportPage {
   /** On the first page. */
   profile?: Profile;
   rooms: { room: string; role: Role; read?: U64 }[];
+  /** The user's inbox settings, also for rooms that they have left. */
+  inbox?: { room: string; hidden?: boolean; silenced?: boolean; notify?: "mentions" | "none" }[];
   blocks: string[];
   entries: { room: string; epoch: U64; event: RoomEvent }[];
   more: boolean;
@@ -419,6 +434,19 @@ export interface Deletion extends Op {
   /** The immutable rooms that have entries of the user. With `more`, there are others. */
   kept: string[];
   more: boolean;
+  /** The rooms that have lost a setting or their last owner. With `more_rooms`, there are others. */
+  rooms?: { room: string; settings_cleared: boolean; ownerless: boolean; owner_appointed: boolean }[];
+  more_rooms?: boolean;
+}
+
+export interface DeletionOptions {
+  /** Also erases all that the user wrote. */
+  erase?: boolean;
+  /** With `erase`, keeps the titles and `meta` of rooms that others use. It needs the feature "accounts". */
+  keep_settings?: boolean;
+  /** Gives each room whose last owner the user is a new owner. It needs the feature "accounts". */
+  appoint_owners?: boolean;
+  idempotency_key?: string;
 }
 
 /** A device as the server lists it. */
@@ -482,8 +510,8 @@ interface HandWrittenMethods {
   blocks: [PageOptions, Op & { users: string[]; more: boolean }];
   report: [Keyed & { seq: U64Like; reason?: string; epoch?: U64Like }, Committed];
   user_export: [{ user: string; after?: string }, ExportPage];
-  user_delete: [{ user: string; erase?: boolean; key?: string; idempotency_key?: string }, Op & Repeatable & { before: U64 }];
-  user_deletion: [{ user: string; after?: string }, Deletion];
+  user_delete: [DeletionOptions & { user: string; key?: string }, Op & Repeatable & { before: U64 }];
+  user_deletion: [{ user: string; after?: string; rooms_after?: string }, Deletion];
   export: [InRoom & { to: string; after?: string }, { batch?: string; position?: string; more: boolean; lag: number; gap?: boolean }];
   import: [InRoom & { batch: string }, Op & { position: string; imported: number }];
   confirm: [InRoom & { to: string; position: string }, Applied];

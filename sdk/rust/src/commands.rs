@@ -8,10 +8,10 @@ use crate::devices::{ClaimedPackage, DevicePage, DeviceUpdate};
 use crate::params::Params;
 use crate::replies::Empty;
 use crate::{
-    Batch, Blocks, Changes, Conditional, DeletedRoom, Deletion, DirectRoom, Export, HistoryQuery, Identity,
-    Imported, Inbox, InboxQuery, InboxSettings, ListQuery, Marker, Members, Mute, OpenedRoom, Page, Pending,
-    Presence, Profile, ProfileChange, PublishOptions, Receipt, Result, Revocation, Role, RoomInfo, RoomKind,
-    RoomSettings, SignedUrl, Status, people,
+    Batch, Blocks, Changes, Conditional, DeletedRoom, Deletion, DeletionOptions, DirectRoom, Export,
+    HistoryQuery, Identity, Imported, Inbox, InboxQuery, InboxSettings, ListQuery, Marker, Members, Mute,
+    OpenedRoom, Page, Pending, Presence, Profile, ProfileChange, PublishOptions, Receipt, Result, Revocation,
+    Role, RoomInfo, RoomKind, RoomSettings, SignedUrl, Status, people,
 };
 
 /// The methods of a [`Client`](crate::Client), and of a backend's `Admin`.
@@ -226,6 +226,11 @@ pub trait Commands {
     /// Retries use one key.
     fn user_delete(&self, user: &str, erase: bool) -> Pending<Revocation> {
         self.call("user_delete", &Params::user(user).with("erase", &erase))
+    }
+
+    /// Like [`Commands::user_delete`], with all options.
+    fn user_delete_with(&self, user: &str, options: DeletionOptions) -> Pending<Revocation> {
+        self.call("user_delete", &options.0.with("user", user))
     }
 
     /// With a server token, reads the progress of a user's deletion.

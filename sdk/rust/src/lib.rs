@@ -58,11 +58,13 @@ pub use crate::global::{Batch, Imported, Peer};
 pub use crate::http::{Highlight, NewFile, SearchHit, SearchPage, SearchQuery};
 pub use crate::ledger::FailedWrite;
 pub use crate::params::{
-    HistoryQuery, InboxQuery, InboxSettings, ListQuery, Mute, ProfileChange, PublishOptions, RoomSettings,
+    DeletionOptions, HistoryQuery, InboxQuery, InboxSettings, ListQuery, Mute, ProfileChange, PublishOptions,
+    RoomSettings,
 };
 pub use crate::pending::Pending;
 pub use crate::people::{
-    Blocks, Deletion, DeletionState, Export, ExportPage, ExportedEntry, ExportedRoom, Profile,
+    AffectedRoom, Blocks, Deletion, DeletionState, Export, ExportPage, ExportedEntry, ExportedRoom,
+    ExportedSettings, Profile,
 };
 pub use crate::replies::{
     DeletedRoom, DirectRoom, Identity, Inbox, InboxRoom, Marker, Member, Members, OpenedRoom, Page, Presence,

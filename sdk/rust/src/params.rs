@@ -272,6 +272,11 @@ impl RoomSettings {
         Self(self.0.with("regions", regions))
     }
 
+    /// In `room_create`, leaves out the members who have blocked the caller. It needs the feature `accounts`.
+    pub fn skip_blocked(self) -> Self {
+        Self(self.0.with("skip_blocked", &true))
+    }
+
     /// In `room_create`, makes a room that only `tigerchat-e2ee` can write and read.
     pub fn encrypted(self) -> Self {
         Self(self.0.with("encrypted", &true))
@@ -312,6 +317,28 @@ impl InboxSettings {
     /// Hides the room until its next message.
     pub fn hidden_until_message(self) -> Self {
         Self(self.hidden(true).0.with("until_message", &true))
+    }
+}
+
+/// What a user's deletion does besides ending their memberships and blocks.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct DeletionOptions(pub(crate) Params);
+
+impl DeletionOptions {
+    /// Erases all that the user wrote.
+    pub fn erase(self) -> Self {
+        Self(self.0.with("erase", &true))
+    }
+
+    /// Spares the titles and `meta` of rooms that others use. It needs the feature `accounts`.
+    pub fn keep_settings(self) -> Self {
+        Self(self.0.with("keep_settings", &true))
+    }
+
+    /// Gives each room whose last owner the user is a new owner. It needs the feature `accounts`.
+    pub fn appoint_owners(self) -> Self {
+        Self(self.0.with("appoint_owners", &true))
     }
 }
 

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use tigerchat_protocol::client::json;
 
 use crate::params::Params;
-use crate::{Commands, Entry, Error, Failure, Json, Result, Role, runtime};
+use crate::{Commands, Entry, Error, Failure, Json, NotifyLevel, Result, Role, runtime};
 
 /// The most names in one `users`.
 const NAMES_MAX: usize = 100;
@@ -25,6 +25,9 @@ pub struct Profile {
     pub avatar: Option<String>,
     /// The application's data.
     pub meta: Option<Json>,
+    /// They were deleted, and have had no profile since.
+    #[serde(default)]
+    pub deleted: bool,
 }
 
 pub(crate) async fn profiles(commands: &(impl Commands + ?Sized), users: &[&str]) -> Result<Vec<Profile>> {
@@ -88,6 +91,8 @@ pub struct ExportPage {
     pub profile: Option<Profile>,
     /// Rooms in which they are a member or are banned.
     pub rooms: Vec<ExportedRoom>,
+    /// Their inbox settings, also for rooms that they have left.
+    pub inbox: Vec<ExportedSettings>,
     /// Users whom they have blocked.
     pub blocks: Vec<String>,
     /// Entries that they wrote, except erased ones.
@@ -110,6 +115,21 @@ pub struct ExportedRoom {
     /// A member's read marker.
     #[serde(default, deserialize_with = "json::optional_number")]
     pub read: Option<u64>,
+}
+
+/// An exported user's inbox settings for a room.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ExportedSettings {
+    /// The room's name.
+    pub room: String,
+    /// It is left out of their inbox.
+    pub hidden: bool,
+    /// It notifies them of nothing.
+    pub silenced: bool,
+    /// `None` if it notifies them of all messages.
+    pub notify: Option<NotifyLevel>,
 }
 
 /// An entry of an exported user.
@@ -161,6 +181,24 @@ pub struct Deletion {
     /// With `erase`, all immutable rooms that have kept entries of the user.
     pub kept: Vec<String>,
     more: bool,
+    /// All rooms that have lost a setting or their last owner.
+    pub rooms: Vec<AffectedRoom>,
+    more_rooms: bool,
+}
+
+/// What a user's deletion has done to a room besides leaving it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct AffectedRoom {
+    /// The room's name.
+    pub room: String,
+    /// Its title or `meta` was erased.
+    pub settings_cleared: bool,
+    /// It has no owner left.
+    pub ownerless: bool,
+    /// A member has become its owner.
+    pub owner_appointed: bool,
 }
 
 pub(crate) async fn deletion(commands: &(impl Commands + ?Sized), user: &str) -> Result<Deletion> {
@@ -170,6 +208,12 @@ pub(crate) async fn deletion(commands: &(impl Commands + ?Sized), user: &str) ->
         let page: Deletion = commands.call("user_deletion", &params).await?;
         deletion.more = page.more;
         deletion.kept.extend(page.kept);
+    }
+    while deletion.more_rooms {
+        let params = Params::user(user).with("rooms_after", &deletion.rooms.last().map(|it| &it.room));
+        let page: Deletion = commands.call("user_deletion", &params).await?;
+        deletion.more_rooms = page.more_rooms;
+        deletion.rooms.extend(page.rooms);
     }
     Ok(deletion)
 }

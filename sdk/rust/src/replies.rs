@@ -145,6 +145,9 @@ pub struct RoomInfo {
     pub title: String,
     /// The application's data.
     pub meta: Option<Json>,
+    /// The number of a direct room's users who have been deleted.
+    #[serde(default)]
+    pub deleted_users: u32,
     /// The seconds between two messages of one user, or 0.
     #[serde(default)]
     pub slow_mode: u32,
@@ -255,6 +258,11 @@ pub struct InboxRoom {
     /// The user has blocked the author of `last`. Only an [`InboxView`](crate::views::InboxView) sets it.
     #[serde(skip)]
     pub last_blocked: bool,
+    /// The application's data.
+    pub meta: Option<Json>,
+    /// The number of a direct room's users who have been deleted.
+    #[serde(default)]
+    pub deleted_users: u32,
     /// The users of a direct room.
     #[serde(default)]
     pub users: Vec<String>,

@@ -125,6 +125,9 @@ pub struct RoomCreateRequest {
     /// Makes a private room end-to-end encrypted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<bool>,
+    /// Leaves out the members who have blocked the caller.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skip_blocked: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -727,6 +730,12 @@ pub struct UserDeleteRequest {
     /// Also erases all that the user wrote.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub erase: Option<bool>,
+    /// With `erase`, keeps the titles and `meta` of rooms that others use.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_settings: Option<bool>,
+    /// Gives each room whose last owner the user is a new owner.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub appoint_owners: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -737,6 +746,9 @@ pub struct UserDeletionRequest {
     /// The last room of the previous `kept`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
+    /// The last room of the previous `rooms`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rooms_after: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]
@@ -975,6 +987,8 @@ pub struct RoomDetails {
     pub basis: Option<u64>,
     #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
     pub first_joined: Option<u64>,
+    /// The number of a direct room's users who have been deleted.
+    pub deleted_users: Option<u32>,
     /// `mentions` or `none`. Absent if the room notifies of all messages.
     pub notify: Option<String>,
     /// The first unread message that mentions the user.
@@ -1069,6 +1083,9 @@ pub struct InboxRoom {
     pub last: Option<Event>,
     /// All users of a direct room.
     pub users: Vec<String>,
+    /// The number of a direct room's users who have been deleted.
+    pub deleted_users: Option<u32>,
+    pub meta: Option<crate::Json>,
     /// The unread messages that mention the user.
     pub mentions: Option<u32>,
     pub hidden: Option<bool>,
@@ -1229,6 +1246,8 @@ pub struct Profile {
     pub name: Option<String>,
     pub avatar: Option<String>,
     pub meta: Option<crate::Json>,
+    /// The user was deleted, and has had no profile since.
+    pub deleted: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]
@@ -1269,6 +1288,19 @@ pub struct ExportPage {
     pub entries: Vec<Change>,
     pub more: bool,
     pub cursor: Option<String>,
+    /// The rooms for which the user has inbox settings.
+    pub inbox: Vec<ExportedSettings>,
+}
+
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[cfg(test)]
+pub struct ExportedSettings {
+    pub room: String,
+    pub hidden: Option<bool>,
+    pub silenced: Option<bool>,
+    pub notify: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]
@@ -1300,6 +1332,21 @@ pub struct DeletionStatus {
     #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
     pub op: u64,
     pub shard: u32,
+    /// The rooms that have lost a setting or their last owner.
+    pub rooms: Vec<AffectedRoom>,
+    pub more_rooms: Option<bool>,
+}
+
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[cfg(test)]
+pub struct AffectedRoom {
+    pub room: String,
+    /// Its title or `meta` was erased.
+    pub settings_cleared: bool,
+    pub ownerless: bool,
+    pub owner_appointed: bool,
 }
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]

@@ -76,6 +76,7 @@ macro_rules! features {
 }
 
 features! {
+    Accounts     "accounts"
     Attention    "attention"
     Content      "content"
     // The features above need shard release 4.
@@ -194,7 +195,7 @@ methods! {
         [room]
     RoomCreate      room_create       Room       Manage        ()            (Keyed Queued)
         [room key idempotency_key kind members title meta slow_mode retain_bytes retain_until_read immutable
-         regions encrypted]
+         regions encrypted skip_blocked]
     RoomUpdate      room_update       Room       Manage        ()            (Keyed Queued Conditional)
         [room key idempotency_key title meta slow_mode retain_bytes retain_until_read immutable kind epoch
          expect_seq detach home regions]
@@ -233,9 +234,9 @@ methods! {
     UserExport      user_export       Tenant     Server        (People)      (Repeatable)
         [user after]
     UserDelete      user_delete       Tenant     Server        (People)      (Keyed)
-        [user erase key idempotency_key]
+        [user erase key idempotency_key keep_settings appoint_owners]
     UserDeletion    user_deletion     Tenant     Server        (People)      (Repeatable)
-        [user after]
+        [user after rooms_after]
     Export          export            Room       Relay         (Global)      (Repeatable)
         [room to after]
     Import          import            Room       Relay         (Global)      (Repeatable)

@@ -318,7 +318,7 @@ impl Chat {
 
         let was_counted = target.kind == KIND_MESSAGE && !target.is_announced && self.has_members(id);
         let author = was_counted.then(|| target.author_fingerprint());
-        author.inspect(|author| self.log_erasure(erased, *author));
+        author.inspect(|author| self.log_erasure(erased, *author, &[]));
         self.append_imported(turn, id, entry, &import, feed);
 
         if let Some(author) = author {

@@ -74,7 +74,7 @@ impl Chat {
                 self.note_latest(self.entry_at(id, Seq(entry.parent)), "", self.newest_id(id), 0);
             }
             // Only `set_member` knows what it has changed.
-            Change::Member { .. } | Change::Report | Change::Handshake { .. } => {}
+            Change::Member { .. } | Change::Report | Change::QuotingReport(_) | Change::Handshake { .. } => {}
         }
     }
 

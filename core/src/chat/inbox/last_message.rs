@@ -1,7 +1,8 @@
-//! The message that an inbox shows for a room: the last one that is not erased.
+//! The message that an inbox shows for a room: the last one that is neither erased nor ignored.
 
 use alloc::vec::Vec;
 
+use super::ignored::LastNoticed;
 use crate::chat::history::budget::{BlockBudget, or_partial};
 use crate::chat::ids::{Position, RoomId};
 use crate::chat::messages::annotated::Annotated;
@@ -16,11 +17,14 @@ use crate::wire::chat::KIND_MESSAGE;
 /// The blocks that one page reads to search behind erased messages, and the entries that it reads of one room.
 const SEARCHED_BLOCKS: u32 = 8;
 const SEARCHED_ENTRIES: u32 = 1_024;
+/// How often the search in one room continues behind ignored messages.
+const RESTARTS_MAX: u32 = 64;
 
 /// The position of each room's message. The list ends early if the searches have used up their blocks.
 pub(super) fn positions(
     chat: &Chat,
     rooms: &[RoomId],
+    user: &str,
     blocks: &mut dyn Blocks,
 ) -> Result<Vec<Option<Position>>, Unanswered> {
     let mut budget = BlockBudget::new(blocks, SEARCHED_BLOCKS);
@@ -29,7 +33,7 @@ pub(super) fn positions(
     budget.rows(|source| {
         for &id in rooms {
             let details = chat.details(id);
-            let last = Position(details.last_message.get());
+            let last = chat.last_noticed(source, id, user).position;
             let is_shown = last.0 >= chat.first(id) && !chat.withholds(id);
             if is_shown && details.last_erasure.get() > last.0 && chat.is_erased_message(source, id.at(last))
             {
@@ -40,7 +44,7 @@ pub(super) fn positions(
     })?;
 
     for &at in &erased {
-        positions[at] = search(chat, rooms[at], &mut budget)?;
+        positions[at] = search_noticed(chat, rooms[at], user, positions[at], &mut budget)?;
         if budget.is_exhausted && at > erased[0] {
             positions.truncate(at);
             break;
@@ -50,8 +54,32 @@ pub(super) fn positions(
 }
 
 #[cold]
-fn search(chat: &Chat, id: RoomId, budget: &mut BlockBudget<'_>) -> Result<Option<Position>, Unanswered> {
-    let last = chat.details(id).last_message.get();
+fn search_noticed(
+    chat: &Chat,
+    id: RoomId,
+    user: &str,
+    mut from: Option<Position>,
+    budget: &mut BlockBudget<'_>,
+) -> Result<Option<Position>, Unanswered> {
+    for _ in 0..RESTARTS_MAX {
+        let Some(last) = from.filter(|it| it.0 >= chat.first(id)) else { break };
+        let Some(position) = search(chat, id, last.0, budget)? else { break };
+
+        let found = LastNoticed { position, time: 0 };
+        from = Some(budget.rows(|source| chat.noticed_until(source, id, user, found))?.position);
+        if from == Some(position) {
+            return Ok(from);
+        }
+    }
+    Ok(None)
+}
+
+fn search(
+    chat: &Chat,
+    id: RoomId,
+    last: u64,
+    budget: &mut BlockBudget<'_>,
+) -> Result<Option<Position>, Unanswered> {
     let room = number(&chat.forest, id);
     let mut cursor = reader::Page::new(room, last, Direction::Down, SEARCHED_ENTRIES, chat.first(id), last);
     let mut found = None;

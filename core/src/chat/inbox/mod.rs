@@ -1,6 +1,7 @@
 //! The inbox: a user's rooms by their last message, with unread counts.
 
 mod hiding;
+mod ignored;
 mod last_message;
 pub(super) mod marker_counts;
 mod read_markers;
@@ -10,14 +11,13 @@ use alloc::vec::Vec;
 
 use super::answer::Page;
 use super::history::budget::{BLOCKS_MAX, Needed};
-use super::ids::{Person, RoomId};
+use super::ids::{Person, Position, RoomId};
 use super::messages::annotated::Annotated;
 use super::rows::members::Member;
 use super::tables::records::{self, RoomFields};
 use super::tables::{self, RoomText};
 use super::{Chat, NEVER_FULL, history, matches_pattern};
 use crate::machine::Unanswered;
-use crate::pool::Full;
 use crate::prefetch::prefetch;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
@@ -25,10 +25,8 @@ use crate::types::TenantId;
 use crate::wire::chat::KIND_MESSAGE;
 use crate::wire::codec::Put as _;
 use crate::wire::people::Personal;
-use crate::wire::rooms::{InboxItem, Membership, RoomKind};
+use crate::wire::rooms::{InboxDetails, InboxItem, Membership, RoomKind};
 
-/// Sixteen users, and the one who opened their room.
-const DIRECT_USERS_MAX: usize = 17;
 /// Maximum number of rooms whose rows and names are loaded into the CPU cache together.
 const PREFETCHED_ROOMS: usize = 256;
 /// One block for a room's last message, and one for its edit.
@@ -48,6 +46,8 @@ pub(super) struct InboxQuery<'a> {
     /// The rooms that the user's token allows. With them, the answer also names the users of direct rooms.
     pub(super) patterns: Option<&'a str>,
     pub(super) is_hidden: bool,
+    /// The edge can decode all [`InboxDetails`].
+    pub(super) wants_details: bool,
 }
 
 /// A room of the page, with all that comes from rows.
@@ -72,7 +72,7 @@ impl ShownRoom {
 /// Lists a user's rooms, beginning with the room that has the latest message.
 pub(super) fn answer(
     chat: &Chat,
-    InboxQuery { tenant, user, before, limit, patterns, is_hidden }: InboxQuery<'_>,
+    InboxQuery { tenant, user, before, limit, patterns, is_hidden, wants_details }: InboxQuery<'_>,
     blocks: &mut dyn Blocks,
     mut page: Page<'_>,
 ) -> Result<(), Unanswered> {
@@ -97,7 +97,7 @@ pub(super) fn answer(
             continue;
         }
 
-        let time = chat.details(id).last_time.get().max(row.joined.get());
+        let time = chat.last_noticed(&mut source, id, user).time.max(row.joined.get());
         let state = chat.membership(id, Some(member));
         let badge = personal(&mut source, id, &state).map(|it| it.badge(&state)).unwrap_or_default();
 
@@ -114,7 +114,7 @@ pub(super) fn answer(
     let wanted = rooms.len().min(limit as usize);
     source.check()?;
     let ids = Vec::from_iter(rooms[..wanted].iter().map(|(_, at)| all[*at].0));
-    let positions = last_message::positions(chat, &ids, blocks)?;
+    let positions = last_message::positions(chat, &ids, user, blocks)?;
     let mut source = Source::new(blocks);
 
     // Counting blocks takes a search of the runs for each room, which a short page can do without.
@@ -130,11 +130,11 @@ pub(super) fn answer(
         let last = position.map(|position| last_message::annotate(chat, &mut source, id, position));
         let state = chat.membership(id, Some(&all[at].1));
         let personal = patterns.map(|_| personal(&mut source, id, &state).unwrap_or_default());
-        let rest = personal.map(|personal| rest_of(chat, &mut source, id, &personal)).unwrap_or_default();
+        let rest = personal.map(|it| rest_of(chat, &mut source, id, &it, position, wants_details));
 
         let title =
             if chat.withholds(id) { String::new() } else { chat.room_text(&mut source, id, RoomText::Title) };
-        let room = ShownRoom { id, title, time, state, last, rest };
+        let room = ShownRoom { id, title, time, state, last, rest: rest.unwrap_or_default() };
         if counts_blocks {
             room.add_blocks(chat, &mut needed);
         }
@@ -162,11 +162,30 @@ fn prefetch_rooms(chat: &Chat, rooms: &[(RoomId, Member)]) {
 }
 
 /// Encodes [`ShownRoom::rest`].
-fn rest_of(chat: &Chat, source: &mut Source<'_>, id: RoomId, personal: &Personal) -> Vec<u8> {
+fn rest_of(
+    chat: &Chat,
+    source: &mut Source<'_>,
+    id: RoomId,
+    personal: &Personal,
+    last: Option<Position>,
+    wants_details: bool,
+) -> Vec<u8> {
+    let room = chat.details(id);
     let mut rest = Vec::with_capacity(REST_BYTES);
-    put_users(chat, source, id, &mut rest).expect(NEVER_FULL);
+    let mut details = InboxDetails { is_encrypted: room.is_encrypted(), ..InboxDetails::default() };
+
+    if room.kind() == RoomKind::Direct {
+        let users = chat.direct_users(source, id);
+        rest.push(users.len() as u8);
+        users.iter().for_each(|(name, _)| rest.put_short(name.as_bytes()).expect(NEVER_FULL));
+        details.deleted_users = if wants_details { chat.deleted_users(source, id, &users) } else { 0 };
+    }
     personal.encode(&mut rest).expect(NEVER_FULL);
-    rest.push(chat.details(id).is_encrypted().into());
+
+    let meta = (wants_details && !chat.withholds(id)).then(|| chat.room_text(source, id, RoomText::Meta));
+    details.meta = meta.as_deref().unwrap_or_default();
+    details.skips_messages = wants_details && last.is_some_and(|it| it.0 < room.last_message.get());
+    details.encode(&mut rest).expect(NEVER_FULL);
     rest
 }
 
@@ -201,16 +220,6 @@ fn put_rooms(
         }
     }
     Ok(())
-}
-
-/// Encodes the number of a direct room's users, and their names in order.
-fn put_users(chat: &Chat, source: &mut Source<'_>, id: RoomId, out: &mut Vec<u8>) -> Result<(), Full> {
-    if chat.details(id).kind() != RoomKind::Direct {
-        return Ok(());
-    }
-    let users = chat.roster(source, id, "", DIRECT_USERS_MAX, &|_, role| role.is_member());
-    out.put_u8(users.len() as u8)?;
-    users.iter().try_for_each(|(name, _)| out.put_short(name.as_bytes()))
 }
 
 /// Encodes the entry at a position and its latest edit, if it is a message.

@@ -45,6 +45,7 @@ impl Chat {
         let moves = marker.seq > before.read;
         if moves {
             let seen = marker.ordinal.saturating_add(member.row.own.get().saturating_sub(marker.own));
+            let seen = seen.saturating_add(self.count_ignored(self.entry_at(id, Seq(marker.seq)), user));
             member.row.read = (self.base(id) + marker.seq).into();
             member.row.seen = seen.min(before.ordinal).into();
             member.through = Position::NONE;
@@ -72,6 +73,7 @@ impl Chat {
     /// Fetches what [`Self::mark_read`] reads besides the member's own state.
     pub(in crate::chat) fn fetch_marker(&self, source: &mut Source<'_>, id: RoomId, marker: Marker) {
         self.fetch_erasures(source, id, self.entry_at(id, Seq(marker.seq)).position);
+        self.fetch_ignored(source, self.entry_at(id, Seq(marker.seq)));
         if self.trims_read(id) {
             self.fetch_roster(source, id, true);
         }

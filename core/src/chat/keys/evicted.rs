@@ -17,6 +17,7 @@ use crate::store::rows::{Bytes, Life, Source, concat};
 use crate::types::TenantId;
 use crate::wire::attachments::FileRemoval;
 use crate::wire::chat::Publish;
+use crate::wire::people::{Quote, REPORTS};
 use crate::wire::rooms::{KIND_EDIT, KIND_MEMBER};
 
 const KEPT: u64 = 86_400 * SECOND;
@@ -124,7 +125,12 @@ impl Chat {
                 KIND_EDIT => retry.body.starts_with(FileRemoval::MARK),
                 _ => false,
             };
-            let body = chain::salted(&entry.salt, if is_altered { retry.body } else { entry.body });
+            let has_quote = self.rules().accounts
+                && entry.room == REPORTS
+                && Quote::text_before(entry.body)
+                    .is_some_and(|text| Some(text) == retry.body.strip_suffix(b"}"));
+            let body =
+                chain::salted(&entry.salt, if is_altered || has_quote { retry.body } else { entry.body });
             let first = Publish {
                 kind: entry.kind,
                 parent: entry.parent,

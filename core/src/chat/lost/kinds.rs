@@ -59,7 +59,7 @@ pub(super) fn loss_of(action: &Action<'_>) -> Loss {
             Change::Edit { .. } => Report("edits"),
             Change::RemoveFile(_) => Report("removals of files"),
             Change::React { .. } => Report("reactions"),
-            Change::Report => Report("reports of abuse"),
+            Change::Report | Change::QuotingReport(_) => Report("reports of abuse"),
             Change::Handshake { .. } => Report("handshakes of encrypted rooms"),
         },
         Action::Delete(..) => Repeat(Topic::DeletedRooms),
@@ -92,7 +92,8 @@ fn loss_of_person(change: &PersonChange<'_>) -> Loss {
         PersonChange::ReadThread { .. } => Report("read markers"),
         PersonChange::Inbox { .. } | PersonChange::Notify { .. } => Report("inbox settings"),
         PersonChange::Delete { .. } => Repeat(Topic::DeletedUsers),
-        PersonChange::Progress(_) | PersonChange::Backfill(_) => Nothing,
+        PersonChange::Withdraw(_) => Repeat(Topic::Rooms),
+        PersonChange::Progress(_) | PersonChange::Affect { .. } | PersonChange::Backfill(_) => Nothing,
         PersonChange::ClearTexts => Report("removals of a deleted user's titles"),
         PersonChange::Device(_, change) => match change {
             DeviceChange::Remove => Repeat(Topic::Devices),

@@ -460,7 +460,11 @@ impl Search<'_> {
                 self.sink.change(LostChange {
                     id: Some(row.person),
                     time: row.time,
-                    number: row.flag.into(),
+                    number: if table == UserTable::Deletions {
+                        row.as_deleted().mode.0.into()
+                    } else {
+                        row.flag.into()
+                    },
                     ..change
                 });
                 true

@@ -1,21 +1,21 @@
 //! Changes of a user's role, bans and mutes. `access/rights.rs` enforces them.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use crate::chat::access::rights::Actor;
 use crate::chat::entries::Stored;
 use crate::chat::ids::RoomId;
+use crate::chat::rooms::direct::Turnover;
 use crate::chat::rows::global::Rank;
-use crate::chat::rows::members::{Guests, ROSTER_STEP};
+use crate::chat::rows::members::{Guests, Member, ROSTER_STEP};
 use crate::chat::tables::records::as_reader;
 use crate::chat::tables::{self, HAS_NOT_READ, MemberRow, STAYS_READER};
-use crate::chat::{Chat, Refusal, SECOND, Turn, direct_id};
+use crate::chat::{Chat, Refusal, SECOND, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
 use crate::wire::chat::{Outcome, Publish};
-use crate::wire::people::{Personal, REPORTS};
-use crate::wire::rooms::{Role, RoomKind};
+use crate::wire::people::REPORTS;
+use crate::wire::rooms::{Role, RoomKind, Variant};
 
 /// A request to change a user's role, mute, or both.
 #[derive(Clone, Copy)]
@@ -23,6 +23,7 @@ pub(crate) struct MemberRequest<'a> {
     pub(crate) user: &'a str,
     pub(crate) role: Option<Role>,
     pub(crate) mute_s: Option<u32>,
+    pub(crate) variant: Option<Variant>,
 }
 
 /// The time at which a mute of this many seconds ends. Zero lifts a mute, and the maximum is permanent.
@@ -50,6 +51,7 @@ impl Chat {
     /// Fetches what [`Self::set_member`] reads of the room's users.
     pub(in crate::chat) fn fetch_member_change(&self, source: &mut Source<'_>, id: RoomId, user: &str) {
         self.fetch_member(source, id, user);
+        self.absences(source, id);
         self.fetch_roster(source, id, self.details(id).kind() == RoomKind::Direct || self.trims_read(id));
     }
 
@@ -59,7 +61,7 @@ impl Chat {
         turn: Turn,
         entry: &Publish<'_>,
         id: RoomId,
-        MemberRequest { user, role, mute_s }: MemberRequest<'_>,
+        MemberRequest { user, role, mute_s, variant }: MemberRequest<'_>,
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
         let actor = self.reader(id, entry.user, turn.context.is_admin)?;
@@ -81,8 +83,13 @@ impl Chat {
         self.check_role_change(turn, id, actor, change)?;
         self.check_deciding_region(turn, id, change)?;
 
-        let joins = new.is_member() && !old.is_member();
-        if joins {
+        let appoints = variant == Some(Variant::AppointsOwner);
+        let is_due = || self.is_last_owner(&mut Source::fetched(), id, actor.member.as_ref());
+        if appoints && (old < Role::Member || !is_due()) {
+            return Err(ErrorCode::ExpectationFailed.into());
+        }
+
+        if new.is_member() && !old.is_member() {
             self.may_add(turn, entry, user)?;
         }
 
@@ -106,7 +113,8 @@ impl Chat {
 
         let lowers = new == Role::Banned || (old.is_member() && new < old);
         let restricts = lowers || (new == old && mute > Some(muted_until));
-        self.check_member_entry(turn, entry, restricts)?;
+        // A full file must not stop a deletion.
+        self.check_member_entry(turn, entry, restricts || appoints)?;
         if row.is_none() {
             self.check_new_member(turn, id)?;
         }
@@ -130,12 +138,31 @@ impl Chat {
             self.record_member(id, user, sets_role.then_some(rank), mute);
         }
 
+        self.finish_role_change(id, user, change, feed);
+        Ok(outcome)
+    }
+
+    fn finish_role_change(&mut self, id: RoomId, user: &str, change: RoleChange, feed: &mut Vec<u8>) {
+        let RoleChange { old, new, is_own, .. } = change;
+        let joins = new.is_member() && !old.is_member();
+        if new.is_member() != old.is_member() {
+            self.count_turnover(id, if joins { Turnover::Returned } else { Turnover::Left });
+        }
+
         self.trim_read(id, joins);
         self.announce_member(id, user, feed);
         if joins {
             self.change_personal(id, user, feed, &|it| it.hidden_below *= u64::from(!is_own));
         }
-        Ok(outcome)
+    }
+
+    pub(in crate::chat) fn is_last_owner(
+        &self,
+        source: &mut Source<'_>,
+        id: RoomId,
+        member: Option<&Member>,
+    ) -> bool {
+        member.is_some_and(|it| it.row.role() == Role::Owner) && self.census(source, id).owners == 1
     }
 
     /// Only the home of a global room can tell that an owner is not the last. A server token may remove the last owner.
@@ -158,7 +185,7 @@ impl Chat {
         }
     }
 
-    /// Ends the membership of a user who is being deleted. A ban or a mute stays.
+    /// Ends the membership of a user who is being deleted, and their inbox settings. A ban or a mute stays.
     #[cold]
     pub(in crate::chat) fn remove_deleted(
         &mut self,
@@ -172,7 +199,11 @@ impl Chat {
         if self.require_moderating_region(id).is_err()
             || self.standing(source, id, user).is_none_or(|member| !member.row.role().is_member())
         {
-            return Ok(self.keep_unchanged(turn, id, entry)?);
+            let outcome = self.keep_unchanged(turn, id, entry)?;
+            if turn.rules.accounts {
+                self.clear_personal(id, user, feed);
+            }
+            return Ok(outcome);
         }
         self.check_restriction(turn, entry)?;
 
@@ -184,10 +215,13 @@ impl Chat {
         self.store_member(id, user, &member);
         self.trim_read(id, false);
         self.announce_member(id, user, feed);
-        self.change_personal(id, user, feed, &|it| {
-            *it = Personal { is_blocked: it.is_blocked, ..Personal::default() }
-        });
+        self.count_turnover(id, Turnover::Deleted);
+        self.clear_personal(id, user, feed);
         Ok(outcome)
+    }
+
+    fn clear_personal(&mut self, id: RoomId, user: &str, feed: &mut Vec<u8>) {
+        self.change_personal(id, user, feed, &|it| *it = it.after_deletion());
     }
 
     /// Owners change anyone, and moderators those below them. Anyone may step down, and join an open room.
@@ -209,7 +243,8 @@ impl Chat {
 
         let outranks = actor.role == Role::Owner
             || (actor.role == Role::Moderator && (old.max(new) < Role::Moderator || only_adds));
-        if !(outranks || is_own) || is_direct {
+        let leaves_group = || turn.rules.accounts && is_own && new == Role::None && self.is_group(id);
+        if !(outranks || is_own) || (is_direct && !leaves_group()) {
             return Err(ErrorCode::Forbidden);
         }
 
@@ -235,9 +270,7 @@ impl Chat {
         }
 
         let rows = self.roster(&mut Source::fetched(), id, "", ROSTER_STEP, &|_, role| role != Role::None);
-        let mut users = BTreeSet::new();
-        rows.iter().all(|(user, row)| users.insert(&**user) && row.role() == Role::Member)
-            && direct_id(&users, self.details(id).is_encrypted()) == tables::room_name(&self.forest, id)
+        rows.iter().all(|(_, row)| row.role() == Role::Member) && self.is_room_of(id, &rows)
     }
 
     /// Sets a role. A new member has nothing unread.

@@ -6,6 +6,7 @@ use crate::chat::history::budget::Needed;
 use crate::chat::history::pages::{self, Paging};
 use crate::chat::ids::{Position, RoomId};
 use crate::chat::rows::annotations::Reaction;
+use crate::chat::rows::blocked_reactions::ReactionReader;
 use crate::chat::rows::messages::Summary;
 use crate::chat::tables::{HAS_PARTS, records};
 use crate::chat::{Chat, NEVER_FULL, history};
@@ -104,10 +105,11 @@ impl Chat {
     ) -> Vec<Annotated> {
         let mut all = Vec::new();
         let has_parts = self.may_have(id, HAS_PARTS);
+        let mut reader = ReactionReader::new(user);
         for &position in positions {
             let summary = if has_parts { self.summary(source, id.at(position)) } else { Summary::default() };
             let edit = self.latest_edit(source, id.at(position), &summary);
-            let reactions = self.reactions(source, id.at(position), &summary, user, shown);
+            let reactions = self.reactions(source, id.at(position), &summary, &mut reader, shown);
             all.extend((edit.is_some() || !reactions.is_empty()).then_some(Annotated {
                 position,
                 edit,

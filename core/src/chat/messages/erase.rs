@@ -21,6 +21,7 @@ use crate::errors::ErrorCode;
 use crate::store::forest::Admits;
 use crate::store::rows::Source;
 use crate::wire::chat::{Erase, JSON, KIND_ERASURE, Key, Outcome, Publish};
+use crate::wire::people::names;
 use crate::wire::rooms::{
     Finding, KIND_EDIT, KIND_HANDSHAKE, KIND_REACTION, KIND_ROOM, Role, ShardEvent, fingerprint,
 };
@@ -124,6 +125,9 @@ impl Chat {
         } else {
             self.summary(source, self.entry_at(id, Seq(erase.seq)));
             self.store_record(source);
+            for user in names(&self.ignoring_members(source, self.entry_at(id, Seq(erase.seq)))) {
+                self.fetch_member(source, id, user);
+            }
             if let Some(parent) = finding.parent_of_erased() {
                 self.summary(source, self.entry_at(id, Seq(parent)));
             }
@@ -187,11 +191,17 @@ impl Chat {
         id: RoomId,
         feed: &mut Vec<u8>,
     ) -> Outcome {
-        self.log_erasure(self.entry_at(id, Seq(erase.seq)), fingerprint(erase.author));
+        let message = self.entry_at(id, Seq(erase.seq));
+        let ignoring = self.ignoring_members(&mut Source::fetched(), message);
+        self.log_erasure(message, fingerprint(erase.author), &ignoring);
+
         let outcome = self.append(turn, entry, id, feed);
         ShardEvent::erasure(entry, (erase.seq, fingerprint(erase.author)), self.membership(id, None))
             .encode(feed)
             .expect(NEVER_FULL);
+
+        // The edges have just counted the message as seen for the second time.
+        names(&ignoring).for_each(|user| self.announce_member(id, user, feed));
         outcome
     }
 

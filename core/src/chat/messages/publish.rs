@@ -72,10 +72,12 @@ impl Chat {
 
         let uploads = guard.and_then(|it| it.attachments);
         uploads.map_or(Ok(()), |list| self.check_uploads(id, publish, list)).map_err(refused)?;
+        let ignoring = self.check_ignoring(turn, id, publish).map_err(refused)?;
         self.pass_slow_mode(turn, id, publish.user, &actor).map_err(|refusal| refusal.outcome(turn))?;
 
         let stored = Stored { author: actor.member.as_ref(), ..Stored::default() };
         let outcome = self.append_as(turn, publish, stored, id, feed);
+        ignoring.inspect(|ignoring| self.ignore(id, publish, ignoring, feed));
         uploads.inspect(|list| self.attach(id, publish, list));
         Ok(outcome)
     }

@@ -10,17 +10,21 @@ use crate::chat::answer::Page;
 use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
 use crate::chat::ids::{Person, RoomId};
 use crate::chat::rows::authors::has_text;
-use crate::chat::tables::{self, records};
+use crate::chat::rows::members::Member;
+use crate::chat::tables::{self, RoomText, records};
 use crate::chat::{Chat, history};
 use crate::errors::ErrorCode;
 use crate::machine::Unanswered;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
-use crate::wire::people::{AccountItem, Place, Search, person_id};
-use crate::wire::rooms::Role;
+use crate::wire::global::Entry;
+use crate::wire::people::{AccountItem, Badge, DeletionMode, Place, RoomEffects, Search, person_id};
+use crate::wire::rooms::{Finding, KIND_ROOM, Role, fingerprint};
 
 const ITEMS_MAX: u32 = 200;
+/// Enough bytes for the items of one membership.
+const ROOM_BYTES: usize = 544;
 /// The entries that one answer examines, so that it does not delay commits. A room counts as several.
 const STEPS_MAX: u32 = 8192;
 const ROOM_STEPS: u32 = 4;
@@ -31,6 +35,8 @@ struct Walk<'a, 'b> {
     chat: &'a Chat,
     person: Person<'a>,
     search: Search,
+    /// `None` if the edge or the shard is older than release 4.
+    mode: Option<DeletionMode>,
     at: Place,
     steps_left: u32,
     /// The next slots to visit, in descending order.
@@ -42,6 +48,7 @@ pub(super) fn answer(
     chat: &Chat,
     person: Person<'_>,
     search: Search,
+    mode: Option<DeletionMode>,
     at: Place,
     blocks: &mut dyn Blocks,
     page: Page<'_>,
@@ -49,7 +56,8 @@ pub(super) fn answer(
     let offset = page.answer.len();
     page.answer.put(at.as_bytes()).map_err(|_| Unanswered::Malformed)?;
 
-    let mut walk = Walk { chat, person, search, at, steps_left: STEPS_MAX, ahead: Vec::new(), page };
+    let mode = mode.filter(|_| chat.rules().accounts);
+    let mut walk = Walk { chat, person, search, mode, at, steps_left: STEPS_MAX, ahead: Vec::new(), page };
     let source = &mut Source::new(blocks);
     while match walk.at.phase {
         0 => walk.profile(source) && walk.delayed_files(source),
@@ -112,27 +120,96 @@ impl Walk<'_, '_> {
 
     fn memberships(&mut self, source: &mut Source<'_>) -> bool {
         let chat = self.chat;
-        let rooms = chat.rooms_of(source, self.person, RoomId(self.at.slot.get()), ITEMS_MAX as usize);
-        for (id, member) in &rooms {
-            let state = chat.membership(*id, Some(member));
-            let room = tables::room_name(&chat.forest, *id);
-            let item = AccountItem::Room {
-                room,
-                role: state.role,
-                epoch: chat.room_row(*id).epoch,
-                read: state.read,
-            };
+        let from = RoomId(self.at.slot.get());
+        let mut rooms = chat.rooms_of(source, self.person, from, ITEMS_MAX as usize);
 
-            let counts =
-                state.role.is_member() || (state.role == Role::Banned && self.search == Search::Export);
-            if counts && !self.put(&item) {
+        // Inbox settings outlast a membership.
+        for id in chat.personal_rooms(source, self.person, from) {
+            if let Err(at) = rooms.binary_search_by_key(&id, |(other, _)| *other)
+                && chat.rooms.has_slot(id)
+                && self.is_own(id)
+            {
+                rooms.insert(at, (id, Member::default()));
+                rooms.truncate(ITEMS_MAX as usize);
+            }
+        }
+
+        for (id, member) in &rooms {
+            // A room's items stay together, so that an export repeats none.
+            let fits = self.page.count + 1 < ITEMS_MAX && self.page.answer.remaining() >= ROOM_BYTES;
+            if !fits || !self.hand_over(source, *id, member) || !self.membership(source, *id, member) {
                 return false;
             }
-
             self.at.slot = (id.0 + 1).into();
         }
 
         rooms.len() < ITEMS_MAX as usize
+    }
+
+    fn membership(&mut self, source: &mut Source<'_>, id: RoomId, member: &Member) -> bool {
+        let chat = self.chat;
+        let state = chat.membership(id, Some(member));
+        let room = tables::room_name(&chat.forest, id);
+        let item =
+            AccountItem::Room { room, role: state.role, epoch: chat.room_row(id).epoch, read: state.read };
+        let mut personal = chat.personal(source, id, self.person.user);
+
+        if self.search != Search::Export {
+            let has_settings = chat.rules().accounts && personal != personal.after_deletion();
+            return !(state.role.is_member() || has_settings) || self.put(&item);
+        }
+
+        personal.mentions.clear();
+        let badge = personal.badge(&state);
+        (state.role == Role::None || self.put(&item))
+            && (self.mode.is_none()
+                || badge == Badge::default()
+                || self.put(&AccountItem::Inbox(room, badge)))
+    }
+
+    /// Lists a room that loses its last owner. Returns false if the user cannot leave it in this page.
+    fn hand_over(&mut self, source: &mut Source<'_>, id: RoomId, member: &Member) -> bool {
+        let chat = self.chat;
+        let Some(mode) = self.mode.filter(|_| self.search != Search::Export) else { return true };
+        if !chat.is_last_owner(source, id, Some(member)) || chat.require_moderating_region(id).is_err() {
+            return true;
+        }
+
+        let room = tables::room_name(&chat.forest, id);
+        let Some(user) = mode.appoints_owners().then(|| chat.next_owner(source, id)).flatten() else {
+            return self.put(&AccountItem::Affected(room, RoomEffects::OWNERLESS));
+        };
+        if self.put(&AccountItem::Affected(room, RoomEffects::OWNER_APPOINTED)) {
+            self.put(&AccountItem::NewOwner { room, epoch: chat.room_row(id).epoch, user: &user });
+        }
+        false
+    }
+
+    fn note_clearing(&mut self, room: &str) -> bool {
+        self.mode.is_none() || self.put(&AccountItem::Affected(room, RoomEffects::SETTINGS_CLEARED))
+    }
+
+    /// Lists a room's title and `meta` if the user has set either.
+    fn settings(&mut self, id: RoomId, blocks: &mut BlockBudget<'_>) -> Result<bool, Unanswered> {
+        let chat = self.chat;
+        if !blocks.rows(|source| chat.has_texts_to_clear(source, id, self.person))? {
+            return Ok(true);
+        }
+
+        let room = tables::room_name(&chat.forest, id);
+        let is_setter = blocks.rows(|source| chat.set_by(source, id, self.person))?.contains(&true);
+        Ok((!is_setter || self.note_clearing(room)) && self.put(&AccountItem::Texts(room)))
+    }
+
+    /// Lists an entry. Its erasure clears those of the room's `current` texts that have the entry's fingerprints.
+    fn put_entry(&mut self, entry: Entry<'_>, current: [Option<u64>; 2]) -> bool {
+        let clears = match Finding::of(&entry) {
+            Finding::Entry { kind: KIND_ROOM, texts, .. } => {
+                current[0] == Some(texts[0]) || current[1] == Some(texts[1])
+            }
+            _ => false,
+        };
+        (!clears || self.note_clearing(entry.room)) && self.put(&AccountItem::Entry(entry))
     }
 
     /// A deletion removes those that it is given, so it always begins with the first.
@@ -198,31 +275,40 @@ impl Walk<'_, '_> {
         let chat = self.chat;
         let head = self.chat.room_row(id).head;
         let keeps = self.search == Search::Erasure && chat.details(id).has(tables::IMMUTABLE);
-        if self.search == Search::Erasure && self.at.next == 0 {
-            let is_setter = blocks.rows(|source| chat.has_texts_to_clear(source, id, self.person))?;
-            if is_setter && !self.put(&AccountItem::Texts(tables::room_name(&chat.forest, id))) {
-                return Ok(false);
-            }
+        let spares_settings = self.mode.is_some_and(DeletionMode::keeps_settings)
+            && blocks.rows(|source| chat.is_shared(source, id, &|user| user != self.person.user))?;
+        let clears_settings = self.search == Search::Erasure && !spares_settings;
+        if clears_settings && self.at.next == 0 && !self.settings(id, blocks)? {
+            return Ok(false);
         }
+
+        let current = blocks.rows(|source| {
+            RoomText::ALL.map(|field| {
+                (clears_settings && chat.has_room_text(id, field))
+                    .then(|| fingerprint(&chat.room_text(source, id, field)))
+            })
+        })?;
 
         self.at.next = self.at.next.get().max(chat.first(id)).into();
         if self.at.next <= head {
             let mut entries = history::ascending(chat, id, self.at.next.get(), head, self.steps_left);
             history::read(chat, &mut entries, blocks, |record| {
                 let entry = records::entry(&chat.forest, record)?;
-                let is_found = entry.author == self.person.user && has_text(&entry);
+                let is_spared = spares_settings && !keeps && entry.kind == KIND_ROOM;
+                let is_found = entry.author == self.person.user && has_text(&entry) && !is_spared;
                 if is_found && self.search == Search::Export && chat.withholds(id) {
                     // An export without these entries would pass for a complete one.
                     self.page.set_error(ErrorCode::PeersAwaited);
                     return Ok(false);
                 }
-                if is_found
-                    && !self.put(&if keeps {
-                        AccountItem::Kept(entry.room)
+                let mut list = || {
+                    if keeps {
+                        self.put(&AccountItem::Kept(entry.room))
                     } else {
-                        AccountItem::Entry(entry)
-                    })
-                {
+                        self.put_entry(entry, current)
+                    }
+                };
+                if is_found && !list() {
                     return Ok(false);
                 }
                 (self.at.next, self.steps_left) = if is_found && keeps {

@@ -10,9 +10,10 @@ use crate::chat::ids::{Person, RoomId};
 use crate::chat::rows::packed::Packed as _;
 use crate::chat::rows::people::{BlockRow, id_key, person_key};
 use crate::chat::rows::{Claim, Note, Tag, tenant_of};
-use crate::chat::{Chat, NEVER_FULL, SECOND, Turn, direct_id};
+use crate::chat::{Chat, NEVER_FULL, SECOND, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Life, Source, concat};
+use crate::wire::people::direct::direct_ids;
 use crate::wire::people::{News, PersonEvent, PersonId, person_id};
 
 const BLOCKS_MAX: u64 = 5_000;
@@ -36,12 +37,11 @@ impl<'a> From<Person<'a>> for Blocker<'a> {
 }
 
 impl Chat {
-    fn pair_rooms(&self, blocker: Blocker<'_>, user: &str) -> [Option<RoomId>; 2] {
+    fn pair_rooms(&self, blocker: Blocker<'_>, user: &str) -> Vec<RoomId> {
         let mut users = BTreeSet::new();
         users.extend([blocker.name, user]);
-        [false, true].map(|is_encrypted| {
-            self.rooms.find(&self.forest, tenant_of(&blocker.id), &direct_id(&users, is_encrypted))
-        })
+        let names = direct_ids(&users, false).chain(direct_ids(&users, true));
+        names.filter_map(|name| self.rooms.find(&self.forest, tenant_of(&blocker.id), &name)).collect()
     }
 
     pub(super) fn fetch_block(&self, source: &mut Source<'_>, blocker: Blocker<'_>, user: &str) {
@@ -50,7 +50,7 @@ impl Chat {
         for name in [user, ""] {
             self.counts(source, Person { tenant: tenant_of(&blocker.id), user: name });
         }
-        for id in self.pair_rooms(blocker, user).into_iter().flatten() {
+        for id in self.pair_rooms(blocker, user) {
             self.personal(source, id, user);
         }
     }
@@ -157,13 +157,13 @@ impl Chat {
             PersonEvent { tenant, room, user: blocker.name, news }.encode(feed).expect(NEVER_FULL);
         }
 
-        for id in self.pair_rooms(blocker, user).into_iter().flatten() {
+        for id in self.pair_rooms(blocker, user) {
             self.change_personal(id, user, feed, &|personal| personal.is_blocked = is_on);
         }
     }
 
     /// Passes the names and stamps of a user's blocks to `sink`, in order from the one after `after`.
-    pub(super) fn scan_blocks(
+    pub(in crate::chat) fn scan_blocks(
         &self,
         source: &mut Source<'_>,
         blocker: Person<'_>,

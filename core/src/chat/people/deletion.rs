@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
+use super::affected;
 use crate::chat::answer::Page;
 use crate::chat::ids::Person;
 use crate::chat::rows::people::{id_key, person_key};
@@ -14,10 +15,10 @@ use crate::chat::{Chat, Done, SECOND, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Bytes, Life, Source, concat};
 use crate::types::TenantId;
-use crate::wire::people::{Deletion, PersonId, person_id};
+use crate::wire::people::{Deletion, DeletionMode, PersonId, person_id};
 use crate::wire::rooms::Subject;
 
-const RESULT_KEPT: u64 = 30 * 86_400 * SECOND;
+pub(super) const RESULT_KEPT: u64 = 30 * 86_400 * SECOND;
 /// The most kept rooms in an answer, and the most tenants.
 const KEPT_PAGE: u32 = 1_000;
 const TENANTS_MAX: u32 = 16;
@@ -57,7 +58,7 @@ impl Chat {
         &mut self,
         turn: Turn,
         subject: Subject<'_>,
-        erases: bool,
+        mut mode: DeletionMode,
         shards: u16,
         keep_s: u32,
         feed: &mut Vec<u8>,
@@ -66,19 +67,21 @@ impl Chat {
         let person = Person { tenant: subject.tenant, user: subject.user };
         let outcome = self.revoke(turn, subject, keep_s, feed)?;
         let owner = &person_id(person.tenant, person.user);
-        self.put_profile(owner, [Some(""); 3]);
+        self.delete_profile(owner);
         self.remove_devices(owner, 0..=u64::MAX);
 
         match self.deletion(&mut Source::fetched(), person).filter(|earlier| !earlier.is_done()) {
-            Some(earlier) if earlier.erases >= erases.into() => return Ok(outcome),
-            Some(earlier) => self.forest.rows.remove(&queue_key(person, &earlier)),
+            Some(earlier) if earlier.mode.covers(mode) => return Ok(outcome),
+            Some(earlier) => {
+                self.forest.rows.remove(&queue_key(person, &earlier));
+                mode = mode.union(earlier.mode);
+            }
             None => self.add_to_note(Note::Deletions, 1),
         }
 
         let id = turn.time.into();
         let shards = shards.max(1).into();
-        let erases = erases.into();
-        let deletion = Deletion { id, shards, erases, ..Deletion::default() };
+        let deletion = Deletion { id, shards, mode, ..Deletion::default() };
 
         self.forest.rows.put(&queue_key(person, &deletion), Life::ENDLESS, &[]);
         self.forest.rows.put(&person_key(Tag::Deletion, person, &[]), Life::ENDLESS, deletion.as_bytes());
@@ -120,14 +123,22 @@ pub(super) fn describe(
     source: &mut Source<'_>,
     person: Person<'_>,
     after: &str,
+    rooms_after: Option<&str>,
     mut page: Page<'_>,
 ) {
     let mut more = false;
     if let Some(deletion) = chat.deletion(source, person) {
-        page.put([deletion.as_bytes(), &[]]);
+        // An earlier edge takes any option for an erasure.
+        let shown = Deletion { mode: DeletionMode::erasing(deletion.mode.erases()), ..deletion };
+        page.put([shown.as_bytes(), &[]]);
+        if let Some(after) = rooms_after {
+            affected::list(chat, source, person, deletion.id.get(), after, &mut page);
+        }
+
+        let end = page.count + KEPT_PAGE;
         let from = concat(&[after.as_bytes(), &[0]]);
         source.scan(&chat.forest, &kept_key(person, &deletion, ""), &from, &mut |room, _| {
-            more = page.count > KEPT_PAGE || !page.put([&[room.len() as u8], room]);
+            more = page.count >= end || !page.put([&[room.len() as u8], room]);
             !more
         });
     }
@@ -136,7 +147,7 @@ pub(super) fn describe(
 }
 
 /// The op's time picks the first tenant, so that none waits for ever behind the others.
-pub(super) fn list(chat: &Chat, source: &mut Source<'_>, mut page: Page<'_>) {
+pub(super) fn list(chat: &Chat, source: &mut Source<'_>, knows_options: bool, mut page: Page<'_>) {
     let mut from = chat.noted(Note::Deletions).filter(|count| *count > 0).map(|_| 0_u32);
     let mut heads = Vec::new();
     while let Some(tenant) = from.take() {
@@ -155,7 +166,8 @@ pub(super) fn list(chat: &Chat, source: &mut Source<'_>, mut page: Page<'_>) {
         if let Some(deletion) = chat.deletion(
             source,
             Person { tenant: TenantId(tenant), user: core::str::from_utf8(user).unwrap_or_default() },
-        ) {
+        ) && (knows_options || !deletion.mode.has_options())
+        {
             page.put([&concat(&[&tenant.to_le_bytes(), &[user.len() as u8], user]), deletion.as_bytes()]);
         }
     }

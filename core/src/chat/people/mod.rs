@@ -1,6 +1,7 @@
 //! Profiles, devices, blocks, mentions, and the export and deletion of users. See `docs/internals/decisions/0036-people.md`.
 
 mod account;
+mod affected;
 mod backfill;
 mod blocks;
 mod deletion;
@@ -22,8 +23,8 @@ use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::chat::Outcome;
-use crate::wire::people::{Level, PeopleQuery, PersonChange, person_id};
-use crate::wire::rooms::Subject;
+use crate::wire::people::{DeletionMode, Level, PeopleQuery, PersonChange, person_id};
+use crate::wire::rooms::{Subject, Variant};
 
 impl Chat {
     #[cold]
@@ -32,6 +33,7 @@ impl Chat {
         turn: Turn,
         subject: Subject<'_>,
         change: &PersonChange<'_>,
+        variant: Option<Variant>,
         feed: &mut Vec<u8>,
     ) -> Done {
         let person = Person { tenant: subject.tenant, user: subject.user };
@@ -59,7 +61,11 @@ impl Chat {
                 return self.read_thread(turn, subject, thread, seq, feed);
             }
             PersonChange::Delete { erases, shards, keep_s } => {
-                return self.begin_deletion(turn, subject, erases, shards, keep_s, feed);
+                let mode = match variant {
+                    Some(Variant::Deletion(mode)) => mode,
+                    _ => DeletionMode::erasing(erases),
+                };
+                return self.begin_deletion(turn, subject, mode, shards, keep_s, feed);
             }
             PersonChange::Device(ref id, ref change) => {
                 let place = self.change_device(turn, person, id, change).map_err(refused)?;
@@ -67,6 +73,13 @@ impl Chat {
             }
             PersonChange::Repair(repair) => self.repair(turn, subject, repair, feed),
             PersonChange::Backfill(step) => self.backfill(turn, step),
+            PersonChange::Affect { .. } | PersonChange::Withdraw(_) if !turn.rules.accounts => {
+                Err(ErrorCode::UpgradePending)
+            }
+            PersonChange::Affect { deletion, room, effects } => {
+                self.note_affected(person, deletion, room, effects)
+            }
+            PersonChange::Withdraw(ref withdrawal) => return self.withdraw(turn, subject, withdrawal, feed),
             PersonChange::Progress(deletion) => self.advance_deletion(subject, deletion),
             PersonChange::ClearTexts if subject.room.is_empty() && turn.rules.recorded_stores => {
                 return self.erase_delayed_files(turn, subject);
@@ -108,7 +121,10 @@ impl Chat {
                 return self.fetch_thread_marker(source, subject, thread, seq);
             }
             PersonChange::Inbox { .. } | PersonChange::Notify { .. } | PersonChange::Progress(_) => {}
-            PersonChange::Backfill(_) => return,
+            PersonChange::Affect { deletion, room, .. } => {
+                self.effects_on(source, person, deletion, room);
+            }
+            PersonChange::Backfill(_) | PersonChange::Withdraw(_) => return,
         }
 
         self.deletion(source, person);
@@ -151,22 +167,24 @@ pub(super) fn answer(
 
     let source = &mut Source::new(blocks);
     match query {
-        PeopleQuery::Account { tenant, user, search, from } => {
-            return account::answer(chat, Person { tenant, user }, search, from, blocks, page);
+        PeopleQuery::Account { tenant, user, search, from, mode } => {
+            return account::answer(chat, Person { tenant, user }, search, mode, from, blocks, page);
         }
-        PeopleQuery::Profiles { ids } => profiles::list(chat, source, ids, page),
+        PeopleQuery::Profiles { ids, marks_deleted } => {
+            profiles::list(chat, source, ids, marks_deleted, page);
+        }
         PeopleQuery::Blocks { tenant, user, after, limit } => {
             blocks::list(chat, source, Person { tenant, user }, after, limit, page);
         }
-        PeopleQuery::Deletion { tenant, user, after } => {
-            deletion::describe(chat, source, Person { tenant, user }, after, page);
+        PeopleQuery::Deletion { tenant, user, after, rooms_after } => {
+            deletion::describe(chat, source, Person { tenant, user }, after, rooms_after, page);
         }
         PeopleQuery::Devices { ids } => devices::list(chat, source, ids, page),
         PeopleQuery::Package { tenant, user, place, device } => {
             devices::package(chat, source, Person { tenant, user }, device, place as u8, page);
         }
         PeopleQuery::Repair { .. } => unreachable!("it has been answered"),
-        PeopleQuery::Deletions => deletion::list(chat, source, page),
+        PeopleQuery::Deletions { knows_options } => deletion::list(chat, source, knows_options, page),
         PeopleQuery::Recipients { limit, notices, .. } => {
             recipients::list(chat, source, id.expect("it was found"), limit, notices, page);
         }

@@ -8,7 +8,7 @@ use crate::chat::rows::people::id_key;
 use crate::chat::rows::{Claim, Tag, number_of, tenant_of};
 use crate::chat::{Chat, Turn};
 use crate::errors::ErrorCode;
-use crate::store::rows::{Life, Source, concat};
+use crate::store::rows::{Bytes, Life, Source, concat};
 use crate::wire::codec::Put as _;
 use crate::wire::people::{PROFILE_MAX, PersonId, person_id};
 
@@ -20,6 +20,11 @@ const EXTRA_BYTES: u64 = 512;
 
 fn stored_size(text: &[u8]) -> i64 {
     (text.len() + text.len().div_ceil(PIECE) * PIECE_OVERHEAD) as i64
+}
+
+/// The row exists from the deletion of a user until the name gets a profile again.
+fn deleted_key(person: &PersonId) -> Bytes {
+    id_key(Tag::Kept, person, &[0])
 }
 
 impl Chat {
@@ -67,12 +72,22 @@ impl Chat {
         }
 
         self.put_profile(id, texts);
+        if turn.rules.accounts && old.iter().all(Vec::is_empty) {
+            self.forest.rows.remove(&deleted_key(id));
+        }
         Ok(())
+    }
+
+    pub(super) fn delete_profile(&mut self, person: &PersonId) {
+        self.put_profile(person, [Some(""); 3]);
+        if self.rules().accounts {
+            self.forest.rows.put(&deleted_key(person), Life::ENDLESS, &[]);
+        }
     }
 
     /// A field that is removed leaves the disk like erased text, with all its earlier versions.
     #[cold]
-    pub(super) fn put_profile(&mut self, person: &PersonId, texts: [Option<&str>; 3]) {
+    fn put_profile(&mut self, person: &PersonId, texts: [Option<&str>; 3]) {
         let old = self.profile(&mut Source::fetched(), person);
         if self.rules().repairs {
             let key = id_key(Tag::Kept, person, &[]);
@@ -103,10 +118,20 @@ impl Chat {
     }
 }
 
-pub(super) fn list(chat: &Chat, source: &mut Source<'_>, ids: &[u8], mut page: Page<'_>) {
+pub(super) fn list(
+    chat: &Chat,
+    source: &mut Source<'_>,
+    ids: &[u8],
+    marks_deleted: bool,
+    mut page: Page<'_>,
+) {
     let has_all = ids.as_chunks().0.iter().all(|id| {
         let texts = chat.profile(source, id);
-        page.put_with(|out| texts.iter().try_for_each(|text| out.put_long(text)))
+        let is_deleted = texts.iter().all(Vec::is_empty) && chat.row(source, &deleted_key(id)).is_some();
+        page.put_with(|out| {
+            texts.iter().try_for_each(|text| out.put_long(text))?;
+            if marks_deleted { out.put_u8(is_deleted.into()) } else { Ok(()) }
+        })
     });
-    page.finish(!has_all);
+    page.finish_both(!has_all, marks_deleted);
 }

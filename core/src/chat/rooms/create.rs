@@ -20,7 +20,7 @@ use crate::wire::chat::{Outcome, Publish, RoomEvent};
 use crate::wire::entry::Digest;
 use crate::wire::global::Roles;
 use crate::wire::people::REPORTS;
-use crate::wire::rooms::{MemberList, Role, RoomKind, Settings, Subject};
+use crate::wire::rooms::{MemberList, Role, RoomKind, Settings, Subject, Variant};
 
 /// What a command asks of a room that it creates.
 #[derive(Clone, Copy)]
@@ -31,6 +31,7 @@ pub(crate) struct NewRoom<'a> {
     /// The regions of a global room.
     pub(crate) regions: Option<Roles>,
     pub(crate) is_encrypted: bool,
+    pub(crate) variant: Option<Variant>,
 }
 
 /// Only this many rooms have their names in the table of names, which is never evicted.
@@ -79,7 +80,7 @@ impl Chat {
         room: &NewRoom<'_>,
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
-        let NewRoom { kind, settings, members, regions, is_encrypted } = *room;
+        let NewRoom { kind, settings, members, regions, is_encrypted, .. } = *room;
         let tenant = entry.tenant;
         let user = entry.user;
         let is_direct = kind == RoomKind::Direct;
@@ -87,6 +88,9 @@ impl Chat {
             return Err(ErrorCode::RoomNameInvalid.into());
         }
 
+        if is_direct && let Some(detour) = self.detour(turn, entry, existing, room)? {
+            return Ok(detour.outcome(turn.outcome()));
+        }
         if let Some(id) = existing {
             let known = if is_direct {
                 self.reader(id, user, turn.context.is_admin)
@@ -144,12 +148,33 @@ impl Chat {
             self.announce_member(id, name, feed);
         }
 
-        for (blocker, user) in members.pair().filter(|_| is_direct) {
+        if is_direct {
+            self.apply_pair_blocks(id, members, feed);
+        }
+        Ok(outcome)
+    }
+
+    fn apply_pair_blocks(&mut self, id: RoomId, members: MemberList<'_>, feed: &mut Vec<u8>) {
+        let tenant = self.room_row(id).tenant;
+        for (blocker, user) in members.pair() {
             if self.has_blocked(&mut Source::fetched(), Person { tenant, user: blocker }, user) {
                 self.change_personal(id, user, feed, &|personal| personal.is_blocked = true);
             }
         }
-        Ok(outcome)
+    }
+
+    /// The listed users, without those whom the creator may not add.
+    pub(in crate::chat) fn without_blockers<'a>(
+        &self,
+        turn: Turn,
+        entry: &Publish<'_>,
+        members: MemberList<'_>,
+        buffer: &'a mut Vec<u8>,
+    ) -> MemberList<'a> {
+        let allowed = members
+            .iter()
+            .filter(|(user, role)| !role.is_member() || self.may_add(turn, entry, user).is_ok());
+        MemberList::encode(allowed, buffer).expect(NEVER_FULL)
     }
 
     /// Fetches the deleted rooms that [`Self::creation_fingerprint`] reads. Earlier commands of the entry may void some.

@@ -2,7 +2,9 @@
 
 pub(super) mod create;
 mod delete;
+pub(super) mod direct;
 mod idle;
+mod quotes;
 mod reports;
 mod settings;
 
@@ -17,7 +19,7 @@ use crate::types::TenantId;
 use crate::wire::codec::Put as _;
 use crate::wire::global::CopyInfo;
 use crate::wire::people::Personal;
-use crate::wire::rooms::{RoomInfo, Settings};
+use crate::wire::rooms::{RoomInfo, RoomKind, Settings};
 
 /// The room slots that one answer examines, so that it does not delay commits.
 const SLOTS_MAX: u32 = 4096;
@@ -59,6 +61,10 @@ pub(super) fn info(
         page.put([chat.encryption(source, id, user).as_bytes(), &[]]);
     }
 
+    if details.kind() == RoomKind::Direct {
+        let users = chat.direct_users(source, id);
+        page.set_numbers([chat.deleted_users(source, id, &users).into(), 0]);
+    }
     page.finish(false);
 }
 

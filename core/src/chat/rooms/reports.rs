@@ -7,7 +7,7 @@ use crate::chat::tables::{Details, Row as _};
 use crate::chat::{Chat, Refusal, Turn};
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Outcome, Publish};
-use crate::wire::people::REPORTS;
+use crate::wire::people::{Quote, REPORTS};
 use crate::wire::rooms::{Context, RoomKind, Subject};
 
 impl Chat {
@@ -17,6 +17,7 @@ impl Chat {
         turn: Turn,
         entry: &Publish<'_>,
         existing: Option<RoomId>,
+        quote: Option<&Quote<'_>>,
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
         if entry.room != REPORTS {
@@ -30,9 +31,9 @@ impl Chat {
             self.check_new_room(own, entry.tenant, REPORTS, "")?;
             let id = self.insert_room(own, Subject { tenant: entry.tenant, room: REPORTS, user: "" }, feed);
             Details::at_mut(&mut self.forest, id).kind = RoomKind::Private as u8;
-            return Ok(self.append(turn, entry, id, feed));
+            return Ok(self.append_report(turn, entry, id, quote, feed));
         };
 
-        Ok(self.append(turn, entry, id, feed))
+        Ok(self.append_report(turn, entry, id, quote, feed))
     }
 }

@@ -5,6 +5,7 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
+use super::blocked_reactions::ReactionReader;
 use super::messages::{EDITED, EmojiCount, REACTED, REACTED_EARLIER, Summary, part_key};
 use super::packed::{Packed as _, packed};
 use super::{Tag, key_of, number_of};
@@ -200,9 +201,10 @@ impl Chat {
         source: &mut Source<'_>,
         message: MessageId,
         summary: &Summary,
-        user: &str,
+        reader: &mut ReactionReader<'_>,
         limit: usize,
     ) -> Vec<Reaction> {
+        let user = reader.user;
         // A map of bytes shares its code with the rows, which keeps the binary small.
         let mut groups = Map::new();
         let mut add = |text: &str, count: u64, is_own: bool| {
@@ -216,10 +218,14 @@ impl Chat {
 
         if summary.shows(REACTED) {
             let own = self.own_emoji(source, message, user);
+            let blocked = reader.blocked(self, source, message);
+            let hidden = self.count_reactions_of(source, message, blocked);
             let prefix = key_of(Tag::Emoji as u8, message, &[]);
             source.scan(&self.forest, &prefix, &[], &mut |emoji, mut text| {
                 let EmojiCount { count } = EmojiCount::take(&mut text);
-                add(core::str::from_utf8(text).unwrap_or_default(), count, own.iter().any(|it| it == emoji))
+                let count = count.saturating_sub(hidden.get(emoji).map_or(0, |count| number_of(count)));
+                let is_own = own.iter().any(|it| it == emoji);
+                count == 0 || add(core::str::from_utf8(text).unwrap_or_default(), count, is_own)
             });
         }
 
@@ -227,6 +233,10 @@ impl Chat {
         let mut counted = Map::new();
         for slot in self.legacy.annotations.reaction_slots(message) {
             let AnnotationRow { detail, user: by, .. } = AnnotationRow::at(&self.forest, slot);
+            if reader.blocked(self, source, message).contains_key(by.bytes()) {
+                continue;
+            }
+
             let key = concat(&[by.bytes(), &[0], self.comparable_emoji(detail.get()).as_bytes()]);
             let is_new = counted.insert(key, Bytes::new()).is_none();
             add(detail.get(), is_new.into(), by.get() == user);

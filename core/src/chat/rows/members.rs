@@ -18,6 +18,7 @@ use crate::chat::{Chat, SECOND, StoredName, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Bytes, Life, Owner, Source, concat};
 use crate::types::TenantId;
+use crate::wire::people::names;
 use crate::wire::rooms::{Role, RoomKind, fingerprint};
 
 /// The rows of a roster that a command or a step of a task looks at.
@@ -114,7 +115,7 @@ packed! {
         owners: u64,
     }
 
-    /// The erasure of a message.
+    /// The erasure of a message. The fingerprints of the members who ignore the message follow.
     struct ErasureRow {
         message: Position,
         /// The fingerprint of the message's author.
@@ -497,11 +498,12 @@ impl Chat {
     }
 
     /// Records that the room's next entry erases a message. `author` is a fingerprint.
-    pub(in crate::chat) fn log_erasure(&mut self, message: MessageId, author: u64) {
+    pub(in crate::chat) fn log_erasure(&mut self, message: MessageId, author: u64, ignoring: &[u8]) {
         let erasure = self.next_entry(message.room);
         let life = Life { until_s: self.second_after(ERASURES_KEPT), ..self.life_of(erasure) };
-        let row = ErasureRow { message: message.position, author };
-        self.forest.rows.put(&key_of(Tag::Erasure as u8, erasure, &[]), life, &row.pack());
+        let mut row = ErasureRow { message: message.position, author }.pack();
+        names(ignoring).for_each(|user| row.extend_from_slice(&fingerprint(user).to_be_bytes()));
+        self.forest.rows.put(&key_of(Tag::Erasure as u8, erasure, &[]), life, &row);
     }
 
     /// Fetches what [`Self::count_erasures`] reads for a member who has counted up to a position.
@@ -529,9 +531,10 @@ impl Chat {
         let row = &mut member.row;
         if let Some((prefix, from)) = range.filter(|_| row.role().is_member()) {
             let own = fingerprint(user);
-            source.scan(&self.forest, &prefix, &from, &mut |_, value| {
-                let ErasureRow { message, author } = ErasureRow::unpack(value);
-                row.seen += u64::from(Position(row.read.get()) < message && author != own);
+            source.scan(&self.forest, &prefix, &from, &mut |_, mut value| {
+                let ErasureRow { message, author } = ErasureRow::take(&mut value);
+                let was_seen = author == own || value.as_chunks().0.contains(&own.to_be_bytes());
+                row.seen += u64::from(Position(row.read.get()) < message && !was_seen);
                 true
             });
             member.through = Position(self.details(id).last_erasure.get());

@@ -67,7 +67,7 @@ pub(crate) fn part_position(key: &[u8]) -> Option<Position> {
         .map(|(_, position)| Position(!number_of(position)))
 }
 
-fn own_key(message: MessageId, user: &str) -> Bytes {
+pub(super) fn own_key(message: MessageId, user: &str) -> Bytes {
     key_of(Tag::Part as u8, message, &concat(&[&[OWN], StoredName::of(user).as_bytes()]))
 }
 

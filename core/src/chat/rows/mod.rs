@@ -5,6 +5,7 @@
 pub(super) mod annotations;
 pub(super) mod attachments;
 pub(super) mod authors;
+pub(super) mod blocked_reactions;
 pub(super) mod erasure_records;
 mod fences;
 pub(super) mod global;
@@ -55,7 +56,8 @@ pub(super) enum Tag {
     Block = 13,
     Counts = 14,
     /// A user's deletion, its place in the tenant's queue, and an immutable room that it has found. The last tag also has
-    /// the time of a profile and a tenant's last comparison, under shorter keys.
+    /// the rooms that it has affected and, under shorter keys, the time of a profile, the mark of a deleted user and a
+    /// tenant's last comparison.
     Deletion = 15,
     Queued = 16,
     Kept = 17,
@@ -99,6 +101,16 @@ pub(super) enum Tag {
     ThreadMarkers = 50,
     /// A message that mentions its whole room.
     RoomMention = 51,
+    /// The users whom a direct room has lost.
+    Absences = 70,
+    /// The id of a direct room that has a successor.
+    Superseded = 71,
+    /// A message that a member ignores, because they had blocked its author.
+    Ignored = 72,
+    /// A report, by an entry or an author that it quotes.
+    Quoted = 73,
+    /// An entry or an author that late reports must not quote.
+    Withdrawn = 74,
     /// An emoji with its count.
     Emoji = TEXT,
     /// A piece of a profile's field.

@@ -16,6 +16,8 @@ pub(crate) enum NewRows {
     Room(RoomId),
     /// A room's members, roster and census.
     Members(RoomId),
+    /// A room's ignored messages.
+    Ignored(RoomId),
     /// The rows of an entry, and of the later entries of its room.
     EntriesFrom(MessageId),
     /// A room's erasures from a position on.
@@ -29,6 +31,7 @@ impl NewRows {
         match self {
             Self::Room(id) => concat(&[&[0], &id.to_be_bytes()]),
             Self::Members(id) => concat(&[&[1], &id.to_be_bytes()]),
+            Self::Ignored(id) => concat(&[&[70], &id.to_be_bytes()]),
             Self::EntriesFrom(entry) => concat(&[&[2], &entry.room.to_be_bytes()]),
             Self::ErasuresFrom(entry) => concat(&[&[3], &entry.room.to_be_bytes()]),
             Self::Mentions(message) => key_of(4, message, &[]),
@@ -69,6 +72,8 @@ pub(crate) fn is_new(noted: &Map, key: &[u8]) -> bool {
     } else if has_tag(&[Tag::Message, Tag::Reply, Tag::Part, Tag::Emoji, Tag::Mention, Tag::Trace, Tag::Fact])
     {
         NewRows::EntriesFrom(entry)
+    } else if has_tag(&[Tag::Ignored]) {
+        NewRows::Ignored(entry.room)
     } else if has_tag(&[Tag::Erasure]) {
         NewRows::ErasuresFrom(entry)
     } else if has_tag(&[
@@ -76,6 +81,7 @@ pub(crate) fn is_new(noted: &Map, key: &[u8]) -> bool {
         Tag::Quiet,
         Tag::ThreadMarkers,
         Tag::Setter,
+        Tag::Absences,
         Tag::Merged,
         Tag::Run,
         Tag::Version,

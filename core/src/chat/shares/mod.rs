@@ -85,7 +85,7 @@ impl Chat {
         let adds_room = matches!(
             action,
             Action::Plain(Command::RoomOpen { .. })
-                | Action::Entry(_, Change::Create { .. } | Change::Report)
+                | Action::Entry(_, Change::Create { .. } | Change::Report | Change::QuotingReport(_))
         );
 
         let of_rooms = adds_room.then(|| self.room_excess(turn, action.subject())).flatten();

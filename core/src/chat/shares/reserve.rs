@@ -112,6 +112,7 @@ impl Chat {
             | Change::Edit { .. }
             | Change::RemoveFile(_)
             | Change::Report
+            | Change::QuotingReport(_)
             | Change::Handshake { .. }
             | Change::Depart => false,
         }

@@ -316,6 +316,8 @@ pub(crate) const HAS_MEMBER_ROWS: u8 = 32;
 pub(crate) const HAS_THREADS: u8 = 64;
 pub(crate) const HAS_PARTS: u8 = 128;
 
+/// It is added to the kind of a direct room in which a member has ignored a message.
+pub(crate) const HAS_IGNORED: u8 = 16;
 /// It is added to the kind of an end-to-end encrypted room.
 pub(crate) const ENCRYPTED: u8 = 128;
 /// These are added to the kind of a room that has had, since release 4, any mention and a mention of the whole room.
@@ -422,7 +424,7 @@ impl Details {
 
     /// The stored kind, without the flags that the room has gained since its creation.
     pub(crate) fn created_kind(&self) -> u8 {
-        self.kind & !(HAS_MENTIONS | HAS_ROOM_MENTIONS)
+        self.kind & !(HAS_IGNORED | HAS_MENTIONS | HAS_ROOM_MENTIONS)
     }
 
     pub(crate) fn has_mentions(&self) -> bool {

@@ -20,7 +20,7 @@ use crate::wire::entry::Digest;
 use crate::wire::global::{Order, PeerPosition, Region, RegionChange};
 use crate::wire::page::Span;
 use crate::wire::people::devices::DeviceId;
-use crate::wire::people::{Hiding, Level, Place};
+use crate::wire::people::{DeletionMode, Hiding, Level, Place};
 use crate::wire::rooms::{Role, RoomKind, Settings};
 
 /// Maximum number of messages in a history page, and maximum `last`.
@@ -280,11 +280,12 @@ pub(crate) enum PeopleRequest<'a> {
     },
     Delete {
         user: Cow<'a, str>,
-        erases: bool,
+        mode: DeletionMode,
         key: Option<Key>,
     },
     Deletion {
         user: Cow<'a, str>,
+        rooms_after: Cow<'a, str>,
         after: Cow<'a, str>,
     },
 }
@@ -396,6 +397,7 @@ pub(crate) struct NewRoom<'a> {
     pub(crate) members: BTreeMap<Cow<'a, str>, Role>,
     /// Sorted. Empty unless it is global.
     pub(crate) regions: Vec<Region>,
+    pub(crate) skips_blockers: bool,
     pub(crate) is_encrypted: bool,
 }
 

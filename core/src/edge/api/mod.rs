@@ -27,7 +27,7 @@ pub(crate) use self::floors::Floors;
 pub(crate) use self::opaque::to_text;
 pub(crate) use self::output::{
     AttachmentReply, ChangePage, Detail, FEATURES, Forks, HistoryPage, InboxPage, InboxRoom, Notice, Output,
-    PeopleReply, Push, Receipt, RelayReply, Reply, ReplyTo, Rights, SessionInfo, ShardOp,
+    PeopleReply, Push, Receipt, RelayReply, Reply, ReplyTo, Rights, SessionInfo, ShardOp, ShownUser,
 };
 pub(crate) use self::refusal::{Place, Refusal, Served};
 pub(crate) use self::summary::{ReactionTotal, Summary, Totals};

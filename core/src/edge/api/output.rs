@@ -16,9 +16,9 @@ use crate::wire::attention::{PageMarks, ThreadRead};
 use crate::wire::changes::ChangeItem;
 use crate::wire::chat::{AnswerHead, MessageEvent, Outcome};
 use crate::wire::global::{CopyInfo, Entry, Region};
-use crate::wire::people::{AccountItem, Badge, Deletion, Place, Profile};
+use crate::wire::people::{AccountItem, Badge, Deletion, Place, Profile, RoomEffects};
 use crate::wire::receipt::Attestation;
-use crate::wire::rooms::{Annotation, Encryption, InboxItem, MemberItem, Membership, RoomInfo};
+use crate::wire::rooms::{Annotation, Encryption, InboxDetails, InboxItem, MemberItem, Membership, RoomInfo};
 
 /// What `connect` announces unless a shard of the tenant is known to run an earlier release. The last needs a store.
 pub(crate) const FEATURES: &[&str] = tigerchat_protocol::methods::Feature::NAMES;
@@ -160,6 +160,12 @@ pub(crate) struct AttachmentReply<'a> {
     pub(crate) at: ShardOp,
 }
 
+pub(crate) struct ShownUser<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) profile: Profile<'a>,
+    pub(crate) is_deleted: bool,
+}
+
 #[derive(Clone, Copy)]
 pub(crate) enum PeopleReply<'a> {
     Applied {
@@ -176,7 +182,7 @@ pub(crate) enum PeopleReply<'a> {
         is_last_resort: bool,
     },
     Profiles {
-        users: &'a [(&'a str, Profile<'a>)],
+        users: &'a [ShownUser<'a>],
         more: bool,
     },
     Blocks {
@@ -191,6 +197,8 @@ pub(crate) enum PeopleReply<'a> {
     Deletion {
         state: Option<Deletion>,
         kept: &'a [&'a str],
+        rooms: &'a [(&'a str, RoomEffects)],
+        more_rooms: bool,
         more: bool,
     },
 }
@@ -330,7 +338,7 @@ pub(crate) struct InboxRoom<'a> {
     pub(crate) last: Option<(Entry<'a>, Annotation<'a>)>,
     /// Those of a direct room, if the shard has named them.
     pub(crate) users: Vec<&'a str>,
-    pub(crate) is_encrypted: bool,
+    pub(crate) details: InboxDetails<'a>,
 }
 
 pub(crate) struct Receipt<'a> {

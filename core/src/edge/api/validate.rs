@@ -265,6 +265,7 @@ pub(super) fn room_create<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
         settings: settings(members, true)?,
         members: BTreeMap::new(),
         regions: global::regions(members)?,
+        skips_blockers: members.flag("skip_blocked")? == Some(true),
         is_encrypted: members.flag("encrypted")? == Some(true),
     };
     if room.is_encrypted && (kind == RoomKind::Open || !room.regions.is_empty()) {

@@ -9,7 +9,7 @@ use crate::edge::api::{InboxPage, InboxRoom};
 use crate::types::ShardId;
 use crate::wire::chat::MessageEvent;
 use crate::wire::global::Entry;
-use crate::wire::rooms::{Change, Guard, MemberList, Role, RoomKind, Settings};
+use crate::wire::rooms::{Change, Guard, MemberList, Role, RoomKind, Settings, Variant};
 
 /// The body of a room's first entry, in `most` bytes if that is possible. It then lists only the first members.
 fn creation_body(
@@ -33,7 +33,10 @@ fn creation_body(
             }
         })
     };
-    let counts = core::iter::successors(Some(all), |count| count.checked_sub(1 + count / 8));
+
+    // Only the shard knows whom it leaves out. The creator is the first.
+    let certain = if guard.variant == Some(Variant::SkipsBlockers) { all.min(1) } else { all };
+    let counts = core::iter::successors(Some(certain), |count| count.checked_sub(1 + count / 8));
     counts.map(listing).find(|body| body.len() <= most).unwrap_or_else(|| listing(0))
 }
 
@@ -68,6 +71,7 @@ pub(crate) fn change_body(change: &Change<'_>, guard: &Guard<'_>, most: usize) -
         | Change::Edit { .. }
         | Change::RemoveFile(_)
         | Change::Report
+        | Change::QuotingReport(_)
         | Change::Depart
         | Change::Handshake { .. } => {}
     })
@@ -89,6 +93,21 @@ pub(crate) fn report_body(entry: &MessageEvent<'_>, reason: &str) -> Vec<u8> {
         out.text("author", entry.author);
         out.text("reason", reason);
     })
+}
+
+/// An object of at most `most` bytes with an entry's body, or else with the start of that body's JSON as a string.
+pub(crate) fn quote(entry: &MessageEvent<'_>, most: usize) -> Option<Vec<u8>> {
+    let mut body = Vec::new();
+    fields::body(&mut body, entry);
+    let intact = document(|out| out.json("quote", |out| out.extend_from_slice(&body)));
+
+    let text = core::str::from_utf8(&body).ok()?;
+    let lengths =
+        core::iter::successors(Some(most.min(text.len())), |length| length.checked_sub(1 + length / 64));
+    let starts = lengths
+        .filter_map(|length| text.get(..length))
+        .map(|start| document(|out| out.text("quote_start", start)));
+    core::iter::once(intact).chain(starts).find(|object| object.len() <= most)
 }
 
 pub(crate) fn event(shard: ShardId, message: &Entry<'_>) -> Vec<u8> {

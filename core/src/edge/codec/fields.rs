@@ -423,7 +423,7 @@ pub(super) fn event<F: Fields + ?Sized>(out: &mut F, shard: ShardId, message: &E
 }
 
 /// Writes a JSON body verbatim, other text as a string, and binary data in hexadecimal.
-fn body(out: &mut Vec<u8>, message: &MessageEvent<'_>) {
+pub(super) fn body(out: &mut Vec<u8>, message: &MessageEvent<'_>) {
     match core::str::from_utf8(message.body) {
         Ok(json) if message.content_type == JSON => text::text(out, json),
         Ok(plain) => text::string(out, plain),
@@ -555,6 +555,7 @@ fn room_info<F: Fields + ?Sized>(
     out.big("first", head.first);
     membership(out, &info.state, badge, now);
     op(out, at);
+    people::deleted_users(out, head.thread[0]);
     copy.inspect(|copy| global::copy(out, copy, now));
     if let Some(it) = encryption {
         out.flag("encrypted", true);
@@ -593,7 +594,11 @@ pub(super) fn inbox_room<F: Fields + ?Sized>(out: &mut F, room: &InboxRoom<'_>, 
         None => out.null("last"),
     }
     texts(out, "users", &room.users);
-    if room.is_encrypted {
+    people::deleted_users(out, room.details.deleted_users.into());
+    if !room.details.meta.is_empty() {
+        out.json("meta", |out| text::text(out, room.details.meta))?;
+    }
+    if room.details.is_encrypted {
         out.flag("encrypted", true);
     }
     Ok(())

@@ -285,7 +285,7 @@ mod tests {
     const COPY: ShardId = ShardId(2);
 
     fn block(name: &str, time: u64, flag: bool) -> UserRow {
-        UserRow { person: [1; 16], name: name.into(), time, flag }
+        UserRow { person: [1; 16], name: name.into(), time, flag, ..UserRow::default() }
     }
 
     /// The shards on which eve's block is set, and to what, if the copy has it and the first shard has this row.

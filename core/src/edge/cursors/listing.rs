@@ -39,8 +39,7 @@ impl Listing {
         self.rooms.clear();
         for room in rooms.iter().filter(|room| room.item.state.read < room.item.state.head) {
             let state = room.item.state;
-            // Erased messages may follow a message that is older than its row.
-            let last = room.last.as_ref().filter(|(message, _)| message.time == room.item.time);
+            let last = room.last.as_ref().filter(|_| !room.details.skips_messages);
             self.rooms.push(ListedRoom {
                 tenant,
                 name: room.item.room.into(),

@@ -22,7 +22,7 @@ use crate::io::EdgeEffects;
 use crate::metrics::Histogram;
 use crate::pool::Pool;
 use crate::shard::lineage::Lineage;
-use crate::types::{Address, ClusterId, Instant, Now};
+use crate::types::{Address, ClusterId, Instant, Now, TenantId};
 use crate::wire::stores::Origin;
 
 /// The reason for an edge's next deadline.
@@ -62,6 +62,8 @@ pub(crate) struct Env {
     pub(crate) routing: Routing,
     pub(crate) regions: Option<Regions>,
     pub(crate) global_policies: Vec<GlobalPolicy>,
+    /// The tenants whose reports quote the reported body.
+    pub(crate) quoting_tenants: Vec<TenantId>,
     pub(crate) attachments: Option<Attachments>,
     /// The replicas on this edge's node, whose feeds need no network.
     pub(crate) local_replicas: Vec<Address>,
@@ -104,6 +106,7 @@ impl Env {
             local_replicas: Vec::new(),
             regions: None,
             global_policies: Vec::new(),
+            quoting_tenants: Vec::new(),
             attachments: None,
             encoder: Encoder::new(config.cluster),
             config,

@@ -1,4 +1,4 @@
-//! The `block` and `unblock` commands that wait while the tenant's other shards get their copies.
+//! The commands that wait for other shards: `block` and `unblock` for their copies, and `erase` for the withdrawal of quotes.
 
 use alloc::vec::Vec;
 

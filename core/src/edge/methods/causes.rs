@@ -122,7 +122,7 @@ fn missing_role(action: &Action<'_>) -> Option<&'static str> {
             "the room of reports has no members"
         }
         Action::Entry(entry, Change::Member { .. }) if entry.room.starts_with(DIRECT) => {
-            "the users of a direct room and their roles are fixed"
+            "the users of a direct room and their roles are fixed, except that a user may leave a group"
         }
         Action::Entry(_, Change::Member { .. }) => {
             "this needs an owner, or a moderator if the old and the new role are lower"

@@ -24,7 +24,7 @@ use crate::wire::chat::AnswerHead;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::global::Entry;
 use crate::wire::people::Personal;
-use crate::wire::rooms::{Annotation, InboxItem, RoomKind, RoomQuery};
+use crate::wire::rooms::{Annotation, InboxDetails, InboxItem, RoomKind, RoomQuery};
 
 /// How long a reply waits for a shard. That is several failovers.
 const PARTIAL_AFTER: Duration = Duration::from_secs(2);
@@ -52,6 +52,8 @@ impl Call<'_> {
             Some(gather) => self.read(Purpose::Rooms { gather }, question, read),
             None => self.read_before(Step::Inbox, question, read),
         };
+        read.asker.iter_mut().for_each(|asker| asker.wants_annotations = true);
+
         // Later changes are pushed, so the list must include all that the feed has passed.
         read.floor = read.floor.max(self.upstream.feed.last_seen());
         if gather.is_some() { Ok(self.upstream.ask(self.env, read)?) } else { self.ask(read) }
@@ -100,7 +102,8 @@ fn decode_room<'a>(
     let users = (0..count).map(|_| reader.short_str()).collect::<Result<_, _>>()?;
     let badge =
         head.older.then(|| Personal::decode(reader)).transpose()?.unwrap_or_default().badge(&item.state);
-    Ok(InboxRoom { shard, item, badge, last, users, is_encrypted: head.older && reader.u8()? > 0 })
+    let details = head.older.then(|| InboxDetails::decode(reader)).transpose()?.unwrap_or_default();
+    Ok(InboxRoom { shard, item, badge, last, users, details })
 }
 
 /// The commands that wait for pages, oldest first.

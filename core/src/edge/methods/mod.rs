@@ -19,6 +19,7 @@ mod messages;
 mod people;
 mod reactions;
 mod receipts;
+mod reports;
 mod rooms;
 mod signals;
 mod tenant;
@@ -30,6 +31,8 @@ use rand_chacha::rand_core::Rng as _;
 pub(crate) use self::block_copies::BlockCopies;
 pub(crate) use self::causes::refusal_of_write;
 pub(crate) use self::inbox::{Gathers, listed_rooms};
+pub(crate) use self::people::shown_users;
+pub(crate) use self::reports::or_no_reports;
 use super::api::{Conditions, Consistency, Method, PeopleReply, Refusal, Reply, ReplyTo, Scope, ShardOp};
 use super::auth::User;
 use super::connections::Connections;
@@ -98,6 +101,7 @@ impl<'a> Call<'a> {
             (Step::Deletion, None) => self.describe_deletion(answer),
             (
                 Step::Signal(_)
+                | Step::DirectUsers { .. }
                 | Step::Forward { .. }
                 | Step::Report { .. }
                 | Step::Export { .. }

@@ -1,18 +1,20 @@
-//! The methods for profiles, blocks, inbox settings, reports, exports and deletions.
+//! The methods for profiles, blocks, inbox settings, exports and deletions.
 
 use alloc::vec::Vec;
 
 use super::Call;
 use super::tenant::REVOCATION_S;
-use crate::edge::api::{Consistency, NamePage, PeopleReply, PeopleRequest, Refusal, Reply, Served};
-use crate::edge::codec::documents;
+use crate::edge::api::{
+    Consistency, NamePage, PeopleReply, PeopleRequest, Refusal, Reply, Served, ShownUser,
+};
 use crate::edge::upstream::{Answer, Question, Step};
 use crate::errors::ErrorCode;
 use crate::wire::chat::Key;
 use crate::wire::people::{
-    AccountItem, Deletion, PeopleQuery, PersonChange, Place, Search, decode_profile, names, person_id,
+    AccountItem, Deletion, DeletionMode, PeopleQuery, PersonChange, Place, RoomEffects, Search,
+    decode_profile, names, person_id,
 };
-use crate::wire::rooms::{Action, Change, Guard, Subject};
+use crate::wire::rooms::{Action, Guard, Subject, Variant};
 
 /// The reads without an item after which an export's page is sent empty.
 const EXPORT_READS_MAX: u32 = 32;
@@ -28,36 +30,28 @@ impl Call<'_> {
         if !self.upstream.support.rules().people {
             return Err(ErrorCode::UpgradePending.into());
         }
-        let (user, change, key) = match *request {
+        let (user, change) = match *request {
             PeopleRequest::Inbox { hiding, is_silenced } => {
-                (own, PersonChange::Inbox { hiding, is_silenced }, None)
+                (own, PersonChange::Inbox { hiding, is_silenced })
             }
             PeopleRequest::Notify { hiding, level } => {
                 self.require_attention()?;
-                (own, PersonChange::Notify { hiding, level }, None)
+                (own, PersonChange::Notify { hiding, level })
             }
             PeopleRequest::SetProfile { ref user, ref texts } => (
                 user.as_deref().unwrap_or(own),
                 PersonChange::Profile(texts.each_ref().map(Option::as_deref)),
-                None,
             ),
             PeopleRequest::Block { ref user, .. } if user == own => {
                 return Err(Refusal::of_member("user", "must be another user"));
             }
-            PeopleRequest::Block { ref user, is_on } => {
-                (own, PersonChange::Block { user, is_on, stamp: 0 }, None)
-            }
-            PeopleRequest::Delete { ref user, erases, key } => {
-                let shards = self.env.routing.shards_of(tenant).len() as u16;
-                (&**user, PersonChange::Delete { erases, shards, keep_s: REVOCATION_S }, key)
-            }
-            PeopleRequest::Report { key, seq, ref reason } => {
-                return self.look_up(Step::Report { key, reason: (**reason).into() }, seq, 1);
-            }
+            PeopleRequest::Block { ref user, is_on } => (own, PersonChange::Block { user, is_on, stamp: 0 }),
+            PeopleRequest::Delete { ref user, mode, key } => return self.delete_user(user, mode, key),
+            PeopleRequest::Report { key, seq, ref reason } => return self.report(key, seq, reason),
             PeopleRequest::Profiles(ref users, ref read) => {
                 return self.ask_about(
                     Step::Profiles(users.clone()),
-                    PeopleQuery::Profiles { ids: &self.ids_of(users) },
+                    PeopleQuery::Profiles { ids: &self.ids_of(users), marks_deleted: true },
                     read,
                 );
             }
@@ -65,15 +59,35 @@ impl Call<'_> {
                 return self.read_blocks(PeopleQuery::Blocks { tenant, user: own, after, limit }, read);
             }
             PeopleRequest::Export { ref user, from } => return self.export(user, from, 0),
-            PeopleRequest::Deletion { ref user, ref after } => {
+            PeopleRequest::Deletion { ref user, ref after, ref rooms_after } => {
                 return self.ask_about(
                     Step::Deletion,
-                    PeopleQuery::Deletion { tenant, user, after },
+                    PeopleQuery::Deletion { tenant, user, after, rooms_after: Some(rooms_after) },
                     &linearizable(),
                 );
             }
         };
-        self.submit(Action::Person(Subject { user, ..self.subject() }, change), Guard { key, ..self.guard() })
+        self.submit(Action::Person(Subject { user, ..self.subject() }, change), self.guard())
+    }
+
+    fn delete_user(&mut self, user: &str, mode: DeletionMode, key: Option<Key>) -> Served {
+        let variant = mode.has_options().then_some(Variant::Deletion(mode));
+        if variant.is_some() && !self.upstream.support.rules().accounts {
+            return Err(ErrorCode::UpgradePending.into());
+        }
+
+        let shards = self.env.routing.shards_of(self.user.tenant).len() as u16;
+        let change = PersonChange::Delete { erases: mode.erases(), shards, keep_s: REVOCATION_S };
+        self.submit(
+            Action::Person(Subject { user, ..self.subject() }, change),
+            Guard { key, variant, ..self.guard() },
+        )
+    }
+
+    /// Asks the tenant's first shard whether any of a direct room's users is still deleted.
+    pub(crate) fn check_direct_users(&mut self, users: &[u8], is_encrypted: bool) -> Served {
+        let query = PeopleQuery::Profiles { ids: &self.ids_of(users), marks_deleted: true };
+        self.ask_about(Step::DirectUsers { users: users.into(), is_encrypted }, query, &linearizable())
     }
 
     pub(super) fn ids_of(&self, users: &[u8]) -> Vec<u8> {
@@ -99,14 +113,8 @@ impl Call<'_> {
     }
 
     #[cold]
-    pub(super) fn list_profiles(
-        &mut self,
-        users: &[u8],
-        Answer { head, mut items, .. }: Answer<'_>,
-    ) -> Served {
-        let users: Vec<_> =
-            names(users).zip(core::iter::from_fn(|| decode_profile(&mut items).ok())).collect();
-        self.tell(PeopleReply::Profiles { users: &users, more: head.more })
+    pub(super) fn list_profiles(&mut self, users: &[u8], answer: Answer<'_>) -> Served {
+        self.tell(PeopleReply::Profiles { users: &shown_users(users, &answer), more: answer.head.more })
     }
 
     #[cold]
@@ -117,20 +125,15 @@ impl Call<'_> {
     #[cold]
     pub(super) fn describe_deletion(&mut self, Answer { head, mut items, .. }: Answer<'_>) -> Served {
         let state = Deletion::decode(&mut items).ok();
+        let decode = |_| Some((items.short_str().ok()?, RoomEffects(items.u8().ok()?)));
+        let rooms: Vec<_> = (0..head.thread[0]).map_while(decode).collect();
         self.tell(PeopleReply::Deletion {
+            rooms: &rooms,
+            more_rooms: head.thread[1] > 0,
             state,
             kept: &Vec::from_iter(names(items.rest())),
             more: head.more,
         })
-    }
-
-    /// The body of a report on the entry that was read.
-    pub(crate) fn report_on(&self, answer: &Answer<'_>, reason: &str) -> Result<Vec<u8>, Refusal> {
-        Ok(documents::report_body(&self.entry_read(answer)?, reason))
-    }
-
-    pub(crate) fn submit_report(&mut self, key: Option<Key>, body: &[u8]) -> Served {
-        self.submit_entry(key, (0, body), Change::Report, Guard::default())
     }
 
     pub(crate) fn export(&mut self, user: &str, from: Place, reads: u32) -> Served {
@@ -138,7 +141,13 @@ impl Call<'_> {
             return self.check_export(user, from, 0);
         }
 
-        let query = PeopleQuery::Account { tenant: self.user.tenant, user, search: Search::Export, from };
+        let query = PeopleQuery::Account {
+            tenant: self.user.tenant,
+            user,
+            search: Search::Export,
+            from,
+            mode: Some(DeletionMode::default()),
+        };
         self.ask_about(Step::Export { user: user.into(), reads: reads + 1 }, query, &linearizable())
     }
 
@@ -146,8 +155,13 @@ impl Call<'_> {
     /// succeeds only if the edge knows all splits of the shard that it asks.
     pub(crate) fn check_export(&mut self, user: &str, from: Place, index: u16) -> Served {
         let end = Place::end_of(index);
-        let query =
-            PeopleQuery::Account { tenant: self.user.tenant, user, search: Search::Export, from: end };
+        let query = PeopleQuery::Account {
+            tenant: self.user.tenant,
+            user,
+            search: Search::Export,
+            from: end,
+            mode: None,
+        };
         self.ask_about(Step::ExportCheck { user: user.into(), from, index }, query, &linearizable())
     }
 
@@ -168,4 +182,14 @@ impl Call<'_> {
         }
         self.tell(PeopleReply::Export { user, items: &items, next }).map(|()| None)
     }
+}
+
+/// The first of the encoded users, as far as an answer has their profiles.
+pub(crate) fn shown_users<'a>(users: &'a [u8], answer: &Answer<'a>) -> Vec<ShownUser<'a>> {
+    let mut items = answer.items.clone();
+    let decode = |name| {
+        let profile = decode_profile(&mut items).ok()?;
+        Some(ShownUser { name, profile, is_deleted: answer.head.older && items.u8().ok()? > 0 })
+    };
+    names(users).map_while(decode).collect()
 }

@@ -1,6 +1,7 @@
 //! The methods that create, describe, change and delete a room.
 
 use alloc::borrow::Cow;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use zerocopy::FromBytes as _;
@@ -15,7 +16,7 @@ use crate::wire::global::CopyInfo;
 use crate::wire::people::Personal;
 use crate::wire::rooms::{
     Action, Change, Encryption, Finding, Guard, MemberList, Role, RoomInfo, RoomKind, RoomQuery, Settings,
-    Subject,
+    Subject, Variant,
 };
 
 impl Call<'_> {
@@ -61,6 +62,12 @@ impl Call<'_> {
             return Err(Refusal::because(ErrorCode::RoomNameInvalid, cause));
         }
 
+        // No block applies to a backend.
+        let variant = (room.skips_blockers && !user.is_admin).then_some(Variant::SkipsBlockers);
+        if variant.is_some() && !self.upstream.support.rules().accounts {
+            return Err(ErrorCode::UpgradePending.into());
+        }
+
         let others = room.members.iter().filter(|(name, _)| user.is_admin || ***name != *user.name);
         let owner = (!user.is_admin).then_some((&*user.name, Role::Owner));
         let all = owner.into_iter().chain(others.map(|(name, role)| (&**name, *role)));
@@ -71,16 +78,37 @@ impl Call<'_> {
             key,
             0,
             change,
-            Guard { regions: regions.as_ref(), basis: room.is_encrypted.then_some(0), ..self.guard() },
+            Guard {
+                regions: regions.as_ref(),
+                variant,
+                basis: room.is_encrypted.then_some(0),
+                ..self.guard()
+            },
         )
     }
 
     pub(crate) fn open_direct(&mut self, users: &[Cow<'_, str>], is_encrypted: bool) -> Served {
-        let (users, mut list) = (self.user.together_with(users), Vec::new());
+        let user = self.user;
+        self.submit_direct(&user.together_with(users), is_encrypted, Some(Variant::FollowsSuccessor))
+    }
+
+    pub(crate) fn submit_direct(
+        &mut self,
+        users: &BTreeSet<&str>,
+        is_encrypted: bool,
+        variant: Option<Variant>,
+    ) -> Served {
+        let variant = variant.filter(|_| self.upstream.support.rules().accounts);
+        let mut list = Vec::new();
         let members = MemberList::encode(users.iter().map(|name| (*name, Role::Member)), &mut list);
         let members = members.map_err(|_| ErrorCode::UserNameInvalid)?;
         let change = Change::Create { kind: RoomKind::Direct, settings: Settings::default(), members };
-        self.submit_change(None, 0, change, Guard { basis: is_encrypted.then_some(0), ..self.guard() })
+        self.submit_change(
+            None,
+            0,
+            change,
+            Guard { variant, basis: is_encrypted.then_some(0), ..self.guard() },
+        )
     }
 
     pub(crate) fn update_room(

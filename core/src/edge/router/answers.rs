@@ -2,7 +2,7 @@
 
 use super::Edge;
 use crate::edge::api::{Conditions, Refusal};
-use crate::edge::methods::{Call, listed_rooms};
+use crate::edge::methods::{Call, listed_rooms, or_no_reports};
 use crate::edge::shards::Shard;
 use crate::edge::upstream::{Answer, Held, Purpose, Read, Step};
 use crate::errors::ErrorCode;
@@ -109,7 +109,12 @@ impl Edge {
                     self.resume_signal(shard, to, (&user, &room, &body), answer)
                 }
                 Held {
-                    step: Step::Report { .. } | Step::Export { .. } | Step::ExportCheck { .. }, ..
+                    step:
+                        Step::DirectUsers { .. }
+                        | Step::Report { .. }
+                        | Step::Export { .. }
+                        | Step::ExportCheck { .. },
+                    ..
                 } => self.resume_elsewhere(shard, to, &held, answer),
                 Held { user, room, step: Step::Forward { original, to_room }, .. } => {
                     let size = self.call(shard, to, &user, &room).size_of_original(&original, &answer)?;
@@ -126,7 +131,7 @@ impl Edge {
                     thread,
                     [is_current, is_merged],
                     options,
-                    answer,
+                    or_no_reports(&read.query, answer),
                 )
             }
             _ => self.fanout(shard).list_presence(to, &read.query, answer),

@@ -33,7 +33,7 @@ impl Edge {
     /// Starts the reads that the sender of a shard's webhooks wants. Profiles are on their tenant's first shard.
     pub(super) fn ask_for_authors(&mut self, sender: ShardId) {
         while let Some(wanted) = self.shards.get_mut(sender).webhooks.next_author_read() {
-            let question = Question::People(PeopleQuery::Profiles { ids: &wanted.ids });
+            let question = Question::People(PeopleQuery::Profiles { ids: &wanted.ids, marks_deleted: false });
             let asked = self.env.routing.home(wanted.tenant).is_ok_and(|home| {
                 let upstream = &mut self.shards.open(&self.env, &self.rooms, home).upstream;
                 let read = NewRead::new(

@@ -22,6 +22,7 @@ use crate::wire::entry::REQUEST_HEADER;
 use crate::wire::frame::Frame;
 use crate::wire::global::{Entry, Region};
 use crate::wire::people::PersonEvent;
+use crate::wire::people::direct::Detour;
 use crate::wire::rooms::{Action, Guarded, RoomCommand, ShardEvent};
 
 /// Whether a shard can give this error for a key that it has executed. A client that knows of only one attempt would take
@@ -115,6 +116,40 @@ impl Edge {
         self.shards.get_mut(shard).upstream.session.recycle(waiters);
     }
 
+    /// Passes an outcome to the edge's own work, if it belongs to any. Returns whether that work takes over the reply.
+    #[inline]
+    fn continue_work(
+        &mut self,
+        shard: ShardId,
+        waiter: Waiter,
+        outcome: &Outcome,
+        command: &Reader<'_>,
+    ) -> bool {
+        let Waiter { id, what, .. } = waiter;
+        let action = || RoomCommand::decode(&mut command.clone()).expect("this edge encoded it").action;
+        match what {
+            Waiting::Copy | Waiting::Reply(Method::Block | Method::Unblock)
+                if outcome.epoch
+                    > self.env.routing.splits().last(action().subject().tenant, shard).into() =>
+            {
+                // The tenant has a shard that this edge does not know.
+                self.give_up(alloc::vec![waiter], ErrorCode::OutcomeUnknown);
+            }
+            Waiting::Copy => self.continue_copy(id, outcome, &action()),
+            Waiting::Comparison => self.comparer().on_outcome(id, outcome.error),
+            Waiting::Deletion => self.deleter().on_outcome(id, outcome, &action()),
+            Waiting::Sweep => self.sweeper().on_outcome(id, outcome),
+            Waiting::Reply(Method::Block | Method::Unblock | Method::Erase) | Waiting::Nobody
+                if outcome.error.is_none() =>
+            {
+                return self.copy_block((waiter, shard, *outcome), action())
+                    || self.begin_withdrawal(waiter, shard, outcome, command.clone());
+            }
+            _ => return false,
+        }
+        true
+    }
+
     /// Forwards the outcome of the command that `command` is at. Few outcomes need that to be decoded.
     pub(super) fn on_outcome(
         &mut self,
@@ -125,25 +160,10 @@ impl Edge {
     ) {
         let Waiter { connection, id, what } = waiter;
         let action = || RoomCommand::decode(&mut command.clone()).expect("this edge encoded it").action;
-        match what {
-            Waiting::Copy | Waiting::Reply(Method::Block | Method::Unblock)
-                if outcome.epoch
-                    > self.env.routing.splits().last(action().subject().tenant, shard).into() =>
-            {
-                // The tenant has a shard that this edge does not know.
-                return self.give_up(alloc::vec![waiter], ErrorCode::OutcomeUnknown);
-            }
-            Waiting::Copy => return self.end_copy(id, outcome.error),
-            Waiting::Comparison => return self.comparer().on_outcome(id, outcome.error),
-            Waiting::Deletion => return self.deleter().on_outcome(id, outcome, &action()),
-            Waiting::Sweep => return self.sweeper().on_outcome(id, outcome),
-            Waiting::Reply(Method::Block | Method::Unblock) | Waiting::Nobody
-                if outcome.error.is_none() && self.copy_block((waiter, shard, *outcome), action()) =>
-            {
-                return;
-            }
-            _ => {}
+        if self.continue_work(shard, waiter, outcome, &command) {
+            return;
         }
+
         let Some(mut client) = self.end_write(waiter) else { return };
         client.floors.raise(shard, outcome.op);
         // Lines are answered in order, so only the last one in flight can wait for a search.
@@ -168,6 +188,9 @@ impl Edge {
                 Waiting::Reply(method @ (Method::Upload | Method::Forward)),
                 None | Some(ErrorCode::QuotaExceeded),
             ) => self.answer_upload(shard, ReplyTo { connection, id, method }, &action(), outcome),
+            (Waiting::Reply(method @ Method::DirectOpen), None) if Detour::of(outcome).is_some() => {
+                self.take_detour(ReplyTo { connection, id, method }, outcome, command.clone())
+            }
             (Waiting::Reply(method), None) => {
                 let reply = reply_to_write(method, shard, outcome, || Some(action()));
                 self.reply(ReplyTo { connection, id, method }, &reply)

@@ -18,6 +18,7 @@ mod attention;
 mod changes;
 mod clients;
 mod commands;
+mod direct;
 mod frames;
 mod immutable;
 mod lines;
@@ -30,6 +31,7 @@ mod status;
 mod tests;
 mod topology;
 mod turn;
+mod withdrawals;
 
 use self::immutable::UnconfirmedUpdates;
 pub use self::status::LOADS;

@@ -46,10 +46,13 @@ impl Edge {
         let mut call = Call { conditions: *conditions, ..self.call(shard, to, user, room) };
         match step {
             Step::Report { key, reason } => {
-                let (body, shard) =
-                    (call.report_on(&answer, reason)?, self.env.routing.route(user.tenant, REPORTS)?);
+                let reported = call.reported(&answer)?;
+                let shard = self.env.routing.route(user.tenant, REPORTS)?;
                 self.open(shard);
-                self.call(shard, to, user, REPORTS).submit_report(*key, &body)
+                self.call(shard, to, user, REPORTS).submit_report(*key, &reported, reason)
+            }
+            Step::DirectUsers { users, is_encrypted } => {
+                self.reopen_direct(to, held, users, *is_encrypted, &answer)
             }
             Step::Export { user: exported, reads } => {
                 let Some(from) = call.send_export(exported, *reads, answer)? else { return Ok(()) };
@@ -116,7 +119,7 @@ impl Edge {
             // Other errors would say that the command had no effect.
             Some(_) => Err(Refusal::because(
                 ErrorCode::OutcomeUnknown,
-                "a shard has not confirmed its copy of the change",
+                "a shard has not confirmed its part of the change",
             )),
         };
         self.conclude(connection, id, served);

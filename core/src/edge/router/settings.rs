@@ -91,6 +91,11 @@ impl Edge {
         self.auth.reserve_profiles(tenants);
     }
 
+    /// Names the tenants whose reports have a copy of the reported body.
+    pub fn quote_in_reports(&mut self, tenants: &[TenantId]) {
+        self.env.quoting_tenants = tenants.into();
+    }
+
     /// Names the cluster and its peers. Without that, it can neither create global rooms nor exchange their entries.
     pub fn set_regions(&mut self, regions: Option<Regions>) {
         self.env.regions = regions;

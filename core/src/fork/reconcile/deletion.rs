@@ -21,7 +21,7 @@ use crate::wire::people::devices::{Device, DeviceChange, fields};
 use crate::wire::people::repair::{
     Deleted, FITS, ROWS_MAX, RemainsPage, RepairQuery, UserRow, UserTable, admin_command, member_body,
 };
-use crate::wire::people::{PeopleQuery, PersonChange, PersonId, decode_profile, person_id};
+use crate::wire::people::{DeletionMode, PeopleQuery, PersonChange, PersonId, decode_profile, person_id};
 use crate::wire::rooms::{Action, Change, DIRECT, RoomCommand, Subject};
 
 /// The note of such a step.
@@ -45,7 +45,7 @@ impl Planner<'_> {
         forks.map(|(_, it)| it.time).fold(fork.time, u64::max)
     }
 
-    /// Only a deleted user leaves a direct room. Their block of the other member ends first, because the edges could not
+    /// Only a deleted user leaves a pair's direct room. Their block of the other member ends first, because the edges could not
     /// find the blocker's name afterwards, and the room would stay blocked.
     pub(super) fn depart(&mut self, case: Case<'_>) -> Result<Verdict, Unreadable> {
         let Subject { tenant, room, user } = case.change.subject();
@@ -56,7 +56,8 @@ impl Planner<'_> {
         {
             // A lost departure has no time of its own.
             let time = self.last_fork_time(case.fork, tenant);
-            let deleted = Deleted { person: person_id(tenant, user), time: time.into(), erases: 0 };
+            let deleted =
+                Deleted { person: person_id(tenant, user), time: time.into(), mode: DeletionMode::default() };
             let is_partner = |other: &str| {
                 let mut pair = BTreeSet::new();
                 pair.extend([user, other]);
@@ -115,7 +116,7 @@ impl Planner<'_> {
     }
 
     pub(super) fn has_profile(&mut self, home: ShardId, person: &PersonId) -> Result<bool, Unreadable> {
-        let answer = self.ask_people(home, PeopleQuery::Profiles { ids: person })?;
+        let answer = self.ask_people(home, PeopleQuery::Profiles { ids: person, marks_deleted: false })?;
         let profile = decode_profile(&mut answer.items())?;
         Ok(profile.iter().any(|text| !text.is_empty()))
     }

@@ -101,7 +101,7 @@ impl Order {
         let Self::Command { command, .. } = self else { return false };
         match RoomCommand::decode(&mut Reader::new(command)).map(|it| it.action) {
             Ok(Action::Person(_, PersonChange::Repair(Repair::DeleteUser { deleted, .. }))) => {
-                deleted.erases > 0
+                deleted.mode.erases()
             }
             // A piece of a deletion in release 3.
             Ok(Action::Moderate(erase)) => erase.user == erase.author,

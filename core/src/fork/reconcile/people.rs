@@ -11,6 +11,7 @@ use crate::shard::lineage::ForkPoint;
 use crate::types::{ShardId, TenantId};
 use crate::wire::chat::USER_NAME_MAX;
 use crate::wire::codec::Malformed;
+use crate::wire::people::DeletionMode;
 use crate::wire::people::repair::{
     Deleted, ROWS_MAX, Repair, RepairQuery, UserRow, UserTable, admin_command,
 };
@@ -70,15 +71,15 @@ impl Planner<'_> {
     fn judge_user(&mut self, witness: &Witness, change: &LostChange) -> Result<Verdict, Unreadable> {
         let home = self.home(change.tenant);
         let person = change.id.ok_or(Malformed)?;
-        let erases = change.number > 0;
+        let mode = DeletionMode(change.number as u8);
         let time = self.deletion_time(witness.fork, change);
 
         let current = self.row(home, change.tenant, UserTable::Deletions, &person)?;
-        if current.is_some_and(|it| it.time >= time && (it.flag || !erases)) {
+        if current.is_some_and(|it| it.time >= time && it.as_deleted().mode.covers(mode)) {
             return Ok(Verdict::InForce);
         }
 
-        let deleted = Deleted { person, time: time.into(), erases: erases.into() };
+        let deleted = Deleted { person, time: time.into(), mode };
         let is_held = self.held.contains(&home);
         let is_undated = is_held || witness.changes.iter().any(|it| it.kind == LostKind::UndatedProfiles);
 
@@ -92,7 +93,7 @@ impl Planner<'_> {
         }
 
         let command = Repair::DeleteUser { deleted, adds_erasure: true }.command(change.subject());
-        let note = if erases { "with the erasure of what they wrote before the fork" } else { "" };
+        let note = if mode.erases() { "with the erasure of what they wrote before the fork" } else { "" };
         Ok(Verdict::command(home, command).with_note(note))
     }
 
@@ -104,6 +105,7 @@ impl Planner<'_> {
             name: change.user.clone(),
             time: change.time,
             flag: true,
+            keeps_settings: false,
         };
         if self.row(home, tenant, UserTable::Deletions, &row.person)?.is_some_and(|it| it.time > row.time) {
             return Ok(Verdict::LeftOut("the blocker has been deleted since"));

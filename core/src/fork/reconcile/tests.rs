@@ -381,7 +381,7 @@ fn a_lost_block_is_found_on_a_shard_that_has_none_of_its_tenants_rooms() {
 fn a_block_that_is_repeated_without_the_blockers_name_is_announced_to_every_edge() {
     let mut shard = Shard::new(4);
     let person = person_id(TENANT, ZED.user);
-    let row = UserRow { person, name: "eve".into(), time: time_of(1), flag: true };
+    let row = UserRow { person, name: "eve".into(), time: time_of(1), flag: true, ..UserRow::default() };
     shard.execute(&row.as_block(true).command(Subject { user: "", ..ZED }));
 
     let event = PersonEvent::decode(&mut Reader::new(&shard.feed)).unwrap();

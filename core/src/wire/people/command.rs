@@ -5,6 +5,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, Unaligned};
 
 use super::devices::{DeviceChange, DeviceId};
 use super::repair::Repair;
+use super::{DeletionMode, RoomEffects, Withdrawal};
 use crate::pool::Full;
 use crate::wire::codec::{Malformed, Put, Reader};
 use crate::wire::rooms::{flag, long_str, optional, put_optional};
@@ -47,6 +48,13 @@ pub enum PersonChange<'a> {
     /// Clears the title and `meta` of the command's room, if the user set them. Without a room, it ends the delay before
     /// the user's files are removed. With a room, it also removes the user's title row from the author index.
     ClearTexts,
+    /// Lists a room in the result of the user's deletion with this id.
+    Affect {
+        deletion: u64,
+        room: &'a str,
+        effects: RoomEffects,
+    },
+    Withdraw(Withdrawal<'a>),
     Device(DeviceId, DeviceChange<'a>),
     Repair(Repair<'a>),
     /// A step of indexing earlier history by author. Only a primary proposes it.
@@ -93,7 +101,7 @@ pub struct Deletion {
     pub(crate) step: U64,
     pub(crate) place: Place,
     pub(crate) shards: U16,
-    pub(crate) erases: u8,
+    pub(crate) mode: DeletionMode,
     pub(crate) percent: u8,
     pub(crate) rooms_left: U64,
     pub(crate) erased: U64,
@@ -166,6 +174,12 @@ impl<'a> PersonChange<'a> {
             }
             Self::Progress(deletion) => out.put_u8(5).and_then(|()| out.put(deletion.as_bytes())),
             Self::ClearTexts => out.put_u8(6),
+            Self::Affect { deletion, room, effects } => {
+                out.put(&[70, effects.0])?;
+                out.put_u64(deletion)?;
+                out.put_short(room.as_bytes())
+            }
+            Self::Withdraw(withdrawal) => out.put_u8(71).and_then(|()| withdrawal.encode(out)),
             Self::Device(id, change) => out.put_u8(7).and(out.put(&id)).and(change.encode(out)),
             Self::Repair(repair) => out.put_u8(20).and(out.put(&repair.to_bytes()?)),
             Self::Backfill(step) => out.put_u8(21).and_then(|()| out.put_long(step)),
@@ -191,6 +205,12 @@ impl<'a> PersonChange<'a> {
             4 => Self::Delete { erases: flag(fields)?, shards: fields.u16()?, keep_s: fields.u32()? },
             5 => Self::Progress(Deletion::decode(fields)?),
             6 => Self::ClearTexts,
+            70 => Self::Affect {
+                effects: RoomEffects(fields.u8()?),
+                deletion: fields.u64()?,
+                room: fields.short_str()?,
+            },
+            71 => Self::Withdraw(Withdrawal::decode(fields)?),
             7 => Self::Device(fields.array()?, DeviceChange::decode(fields)?),
             20 => Self::Repair(Repair::decode(fields)?),
             21 => Self::Backfill(fields.long()?),

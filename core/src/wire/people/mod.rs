@@ -2,8 +2,11 @@
 //! Layouts are in `docs/reference/people-format.md`.
 
 mod command;
+mod deletion_mode;
 pub(crate) mod devices;
+pub(crate) mod direct;
 mod query;
+mod quotes;
 pub(crate) mod repair;
 
 pub(crate) use tigerchat_protocol::names::REPORTS;
@@ -14,11 +17,14 @@ use alloc::vec::Vec;
 
 pub use self::command::PersonChange;
 pub(crate) use self::command::{Deletion, Hiding, Level, Place};
+pub(crate) use self::deletion_mode::{DeletionMode, RoomEffects};
 pub(crate) use self::query::{AccountItem, Notice, PeopleQuery, Recipient, Search};
+pub(crate) use self::quotes::Quote;
+pub use self::quotes::Withdrawal;
 use super::codec::{Malformed, Put, Reader};
-use super::entry::Digest;
 use super::rooms::{META_MAX, Membership, flag, long_str};
 use crate::pool::Full;
+use crate::sha256::Pieces;
 use crate::types::TenantId;
 
 /// Maximum bytes of each field of a [`Profile`].
@@ -41,8 +47,11 @@ pub(crate) type PersonId = [u8; 16];
 
 /// It begins with the tenant, so that a shard can find the rows of a tenant that has left it.
 pub(crate) fn person_id(tenant: TenantId, user: &str) -> PersonId {
-    let mut id: PersonId =
-        *Digest::of(&[&tenant.0.to_be_bytes(), user.as_bytes()].concat()).0.first_chunk().expect("32 bytes");
+    let mut pieces = Pieces::new();
+    pieces.put(&tenant.0.to_be_bytes());
+    pieces.put(user.as_bytes());
+
+    let mut id: PersonId = *pieces.finalize().first_chunk().expect("32 bytes");
     id[..4].copy_from_slice(&tenant.0.to_be_bytes());
     id
 }
@@ -78,6 +87,11 @@ pub(crate) struct Badge {
 }
 
 impl Personal {
+    /// What a deleted user's name keeps: only the other user's block.
+    pub(crate) fn after_deletion(&self) -> Self {
+        Self { is_blocked: self.is_blocked, ..Self::default() }
+    }
+
     #[inline(never)]
     pub(crate) fn badge(&self, state: &Membership) -> Badge {
         let passed = self.mentions.partition_point(|seq| *seq <= state.read || *seq < state.first);

@@ -4,26 +4,31 @@ use alloc::vec::Vec;
 
 use zerocopy::IntoBytes as _;
 
-use super::{Place, Profile, decode_profile};
+use super::{Badge, DeletionMode, Place, Profile, RoomEffects, decode_profile};
 use crate::pool::Full;
 use crate::types::TenantId;
 use crate::wire::codec::{Malformed, Put, Reader};
 use crate::wire::global::Entry;
-use crate::wire::rooms::Role;
+use crate::wire::rooms::{Role, flag};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PeopleQuery<'a> {
-    /// A [`Profile`] for each [`PersonId`](super::PersonId), as far as they fit.
-    Profiles { ids: &'a [u8] },
+    /// A [`Profile`] for each [`PersonId`](super::PersonId), as far as they fit. With `marks_deleted` the head may have
+    /// `older`, and each item then ends with whether its user is deleted.
+    Profiles { ids: &'a [u8], marks_deleted: bool },
     /// The names of the users whom one has blocked.
     Blocks { tenant: TenantId, user: &'a str, after: &'a str, limit: u32 },
     /// The next [`Place`], and the [`AccountItem`]s before it. The head's thread fields are the number of room slots,
     /// and 1 if the shard takes a note of a deletion.
-    Account { tenant: TenantId, user: &'a str, search: Search, from: Place },
+    /// An edge that gives a mode knows the items of release 4. An earlier replica ignores the mode.
+    Account { tenant: TenantId, user: &'a str, search: Search, from: Place, mode: Option<DeletionMode> },
     /// A user's [`Deletion`](super::Deletion) if there is one, and the names of the rooms that it has kept.
-    Deletion { tenant: TenantId, user: &'a str, after: &'a str },
+    /// With `rooms_after`, the name and the [`RoomEffects`] of each affected room precede those names. The head's thread
+    /// fields are the number of affected rooms in the answer, and 1 if there are more.
+    Deletion { tenant: TenantId, user: &'a str, after: &'a str, rooms_after: Option<&'a str> },
     /// The tenant, the user and the state of each tenant's oldest unfinished deletion.
-    Deletions,
+    /// Only an edge that knows the options of deletions learns of a deletion that has any.
+    Deletions { knows_options: bool },
     /// The [`Recipient`]s of up to 64 [`Notice`]s. The head's thread fields are the number of the room's rows, and that
     /// of the last notices that were left out.
     Recipients { tenant: TenantId, room: &'a str, limit: u32, notices: &'a [u8] },
@@ -47,13 +52,15 @@ impl<'a> PeopleQuery<'a> {
     /// Its kind, and the fields that all kinds have: a tenant, a name, a number and some bytes.
     fn fields(&self) -> (u8, TenantId, &str, u32, &[u8]) {
         match *self {
-            Self::Profiles { ids } => (20, TenantId(0), "", 0, ids),
+            Self::Profiles { ids, marks_deleted } => (20, TenantId(0), "", marks_deleted.into(), ids),
             Self::Blocks { tenant, user, after, limit } => (21, tenant, user, limit, after.as_bytes()),
-            Self::Account { tenant, user, search, ref from } => {
+            Self::Account { tenant, user, search, ref from, .. } => {
                 (22, tenant, user, search as u32, from.as_bytes())
             }
-            Self::Deletion { tenant, user, after } => (23, tenant, user, 0, after.as_bytes()),
-            Self::Deletions => (24, TenantId(0), "", 0, &[]),
+            Self::Deletion { tenant, user, after, rooms_after } => {
+                (23, tenant, user, rooms_after.map_or(0, |name| name.len() as u32 + 1), after.as_bytes())
+            }
+            Self::Deletions { knows_options } => (24, TenantId(0), "", knows_options.into(), &[]),
             Self::Recipients { tenant, room, limit, notices } => (25, tenant, room, limit, notices),
             Self::Devices { ids } => (29, TenantId(0), "", 0, ids),
             Self::Package { tenant, user, place, device } => (30, tenant, user, place, device),
@@ -61,10 +68,19 @@ impl<'a> PeopleQuery<'a> {
         }
     }
 
+    /// What release 4 appends to the bytes.
+    fn suffix(&self) -> &[u8] {
+        match self {
+            Self::Account { mode: Some(mode), .. } => mode.as_bytes(),
+            Self::Deletion { rooms_after: Some(name), .. } => name.as_bytes(),
+            _ => &[],
+        }
+    }
+
     /// The bytes of its fields of variable length.
     pub(crate) fn text_size(&self) -> usize {
         let (.., name, _, bytes) = self.fields();
-        name.len() + bytes.len()
+        name.len() + bytes.len() + self.suffix().len()
     }
 
     pub(crate) fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
@@ -73,7 +89,9 @@ impl<'a> PeopleQuery<'a> {
         out.put_u32(tenant.0)?;
         out.put_short(name.as_bytes())?;
         out.put_u32(number)?;
-        out.put_long(bytes)
+        out.put_u32((bytes.len() + self.suffix().len()) as u32)?;
+        out.put(bytes)?;
+        out.put(self.suffix())
     }
 
     pub(crate) fn decode(query: &'a [u8]) -> Result<Self, Malformed> {
@@ -84,16 +102,22 @@ impl<'a> PeopleQuery<'a> {
         let after = || core::str::from_utf8(bytes).map_err(|_| Malformed);
         fields.finish()?;
         Ok(match kind {
-            20 => Self::Profiles { ids: bytes },
+            20 => Self::Profiles { ids: bytes, marks_deleted: number > 0 },
             21 => Self::Blocks { tenant, user: name, after: after()?, limit: number },
             22 => {
                 let search = *[Search::Export, Search::Departure, Search::Erasure]
                     .get(number as usize)
                     .ok_or(Malformed)?;
-                Self::Account { tenant, user: name, search, from: Place::decode(&mut Reader::new(bytes))? }
+                let mut rest = Reader::new(bytes);
+                let from = Place::decode(&mut rest)?;
+                Self::Account { tenant, user: name, search, from, mode: rest.u8().ok().map(DeletionMode) }
             }
-            23 => Self::Deletion { tenant, user: name, after: after()? },
-            24 => Self::Deletions,
+            23 => {
+                let split = bytes.len().saturating_sub(number.saturating_sub(1) as usize);
+                let (after, rest) = after()?.split_at_checked(split).ok_or(Malformed)?;
+                Self::Deletion { tenant, user: name, after, rooms_after: (number > 0).then_some(rest) }
+            }
+            24 => Self::Deletions { knows_options: number > 0 },
             25 => Self::Recipients { tenant, room: name, limit: number, notices: bytes },
             29 => Self::Devices { ids: bytes },
             30 => Self::Package { tenant, user: name, place: number, device: bytes },
@@ -122,6 +146,16 @@ pub(crate) enum AccountItem<'a> {
     Kept(&'a str),
     /// A room whose title or `meta` is to be erased.
     Texts(&'a str),
+    /// A room that the result must list before the page's removals are made.
+    Affected(&'a str, RoomEffects),
+    /// The member who is to become a room's owner. It is the last item.
+    NewOwner {
+        room: &'a str,
+        epoch: u64,
+        user: &'a str,
+    },
+    /// The user's inbox settings for a room.
+    Inbox(&'a str, Badge),
 }
 
 impl<'a> AccountItem<'a> {
@@ -139,6 +173,21 @@ impl<'a> AccountItem<'a> {
                 out.put_u8(2).and(out.put_short(user.as_bytes())).and(out.put_u64(stamp))
             }
             Self::Entry(entry) => out.put_u8(3).and(entry.encode(out)),
+            Self::Affected(room, effects) => {
+                out.put_u8(70).and(out.put_short(room.as_bytes())).and(out.put_u8(effects.0))
+            }
+            Self::NewOwner { room, epoch, user } => {
+                out.put_u8(71)?;
+                out.put_short(room.as_bytes()).and(out.put_u64(epoch)).and(out.put_short(user.as_bytes()))
+            }
+            Self::Inbox(room, badge) => {
+                out.put_u8(72)?;
+                out.put_short(room.as_bytes()).and(out.put(&[
+                    badge.is_hidden.into(),
+                    badge.is_silenced.into(),
+                    badge.only_mentions.into(),
+                ]))
+            }
             Self::Texts(room) => out.put_u8(5).and(out.put_short(room.as_bytes())),
             Self::Kept(room) => out.put_u8(4).and(out.put_short(room.as_bytes())),
         }
@@ -156,6 +205,19 @@ impl<'a> AccountItem<'a> {
             3 => Self::Entry(Entry::decode(fields)?),
             4 => Self::Kept(fields.short_str()?),
             5 => Self::Texts(fields.short_str()?),
+            70 => Self::Affected(fields.short_str()?, RoomEffects(fields.u8()?)),
+            71 => {
+                Self::NewOwner { room: fields.short_str()?, epoch: fields.u64()?, user: fields.short_str()? }
+            }
+            72 => Self::Inbox(
+                fields.short_str()?,
+                Badge {
+                    is_hidden: flag(fields)?,
+                    is_silenced: flag(fields)?,
+                    only_mentions: flag(fields)?,
+                    ..Badge::default()
+                },
+            ),
             _ => return Err(Malformed),
         })
     }

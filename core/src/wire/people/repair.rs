@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{PeopleQuery, PersonChange, PersonId};
+use super::{DeletionMode, PeopleQuery, PersonChange, PersonId};
 use crate::pool::Full;
 use crate::types::{ClusterId, TenantId};
 use crate::wire::codec::{Malformed, Put, Reader};
@@ -64,7 +64,7 @@ pub enum Repair<'a> {
 pub struct Deleted {
     pub(crate) person: PersonId,
     pub(crate) time: U64,
-    pub(crate) erases: u8,
+    pub(crate) mode: DeletionMode,
 }
 
 /// The record on a tenant's first shard of the last comparison of its shards.
@@ -172,6 +172,8 @@ pub(crate) struct UserRow {
     pub(crate) name: String,
     pub(crate) time: u64,
     pub(crate) flag: bool,
+    /// It is the row of a deletion that spares the settings of shared rooms.
+    pub(crate) keeps_settings: bool,
 }
 
 impl UserRow {
@@ -186,7 +188,11 @@ impl UserRow {
     }
 
     pub(crate) fn as_deleted(&self) -> Deleted {
-        Deleted { person: self.person, time: self.time.into(), erases: self.flag.into() }
+        Deleted {
+            person: self.person,
+            time: self.time.into(),
+            mode: DeletionMode::erasing(self.flag).keeping_settings(self.keeps_settings),
+        }
     }
 
     pub(crate) fn as_block(&self, is_home: bool) -> Repair<'_> {
@@ -197,7 +203,7 @@ impl UserRow {
         out.put(&self.person)?;
         out.put_short(self.name.as_bytes())?;
         out.put_u64(self.time)?;
-        out.put_u8(self.flag.into())
+        out.put(&[self.flag.into(), self.keeps_settings.into()])
     }
 
     pub(crate) fn decode_all(mut items: Reader<'_>) -> Result<Vec<Self>, Malformed> {
@@ -208,6 +214,7 @@ impl UserRow {
                 name: items.short_str()?.into(),
                 time: items.u64()?,
                 flag: flag(&mut items)?,
+                keeps_settings: flag(&mut items)?,
             });
         }
         Ok(rows)
@@ -343,7 +350,7 @@ mod tests {
 
     #[test]
     fn every_repair_survives_encoding_and_no_prefix_is_one() {
-        let deleted = Deleted { person: [1; 16], time: 2.into(), erases: 1 };
+        let deleted = Deleted { person: [1; 16], time: 2.into(), mode: DeletionMode::erasing(true) };
         for repair in [
             Repair::Block { blocker: [1; 16], user: "bob", is_on: true, stamp: 3, is_home: false },
             Repair::DeleteUser { deleted, adds_erasure: true },

@@ -322,6 +322,8 @@ pub struct RoomCreateRequest {
     pub regions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "13")]
     pub encrypted: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "70")]
+    pub skip_blocked: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NewMember {
@@ -740,6 +742,10 @@ pub struct UserDeleteRequest {
     pub idempotency_key: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "4")]
     pub erase: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "70")]
+    pub keep_settings: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "71")]
+    pub appoint_owners: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UserDeletionRequest {
@@ -747,6 +753,8 @@ pub struct UserDeletionRequest {
     pub user: ::prost::alloc::string::String,
     #[prost(string, optional, tag = "2")]
     pub after: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "70")]
+    pub rooms_after: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Empty {}
@@ -974,6 +982,8 @@ pub struct RoomDetails {
     pub basis: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "27")]
     pub first_joined: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "70")]
+    pub deleted_users: ::core::option::Option<u32>,
     #[prost(string, optional, tag = "60")]
     pub notify: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "61")]
@@ -1059,6 +1069,10 @@ pub struct InboxRoom {
     pub last: ::core::option::Option<Event>,
     #[prost(string, repeated, tag = "12")]
     pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint32, optional, tag = "70")]
+    pub deleted_users: ::core::option::Option<u32>,
+    #[prost(string, optional, tag = "71")]
+    pub meta: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint32, optional, tag = "13")]
     pub mentions: ::core::option::Option<u32>,
     #[prost(bool, optional, tag = "14")]
@@ -1202,6 +1216,8 @@ pub struct Profile {
     pub avatar: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "4")]
     pub meta: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, optional, tag = "70")]
+    pub deleted: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProfilePage {
@@ -1239,6 +1255,19 @@ pub struct ExportPage {
     pub more: bool,
     #[prost(string, optional, tag = "6")]
     pub cursor: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "70")]
+    pub inbox: ::prost::alloc::vec::Vec<ExportedSettings>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportedSettings {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(bool, optional, tag = "2")]
+    pub hidden: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "3")]
+    pub silenced: ::core::option::Option<bool>,
+    #[prost(string, optional, tag = "4")]
+    pub notify: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExportedRoom {
@@ -1249,7 +1278,7 @@ pub struct ExportedRoom {
     #[prost(uint64, optional, tag = "3")]
     pub read: ::core::option::Option<u64>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeletionStatus {
     #[prost(string, tag = "1")]
     pub state: ::prost::alloc::string::String,
@@ -1269,6 +1298,21 @@ pub struct DeletionStatus {
     pub op: u64,
     #[prost(uint32, tag = "9")]
     pub shard: u32,
+    #[prost(message, repeated, tag = "70")]
+    pub rooms: ::prost::alloc::vec::Vec<AffectedRoom>,
+    #[prost(bool, optional, tag = "71")]
+    pub more_rooms: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AffectedRoom {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub settings_cleared: bool,
+    #[prost(bool, tag = "3")]
+    pub ownerless: bool,
+    #[prost(bool, tag = "4")]
+    pub owner_appointed: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Push {
@@ -1942,7 +1986,7 @@ source!(StatusRequest:);
 source!(RevokeRequest: user all key idempotency_key);
 source!(RoomsRequest: before limit floors consistency hidden);
 source!(RoomOpenRequest: room);
-source!(RoomCreateRequest: room key idempotency_key kind members title meta slow_mode retain_bytes retain_until_read immutable regions encrypted);
+source!(RoomCreateRequest: room key idempotency_key kind members title meta slow_mode retain_bytes retain_until_read immutable regions encrypted skip_blocked);
 source!(NewMember: user role);
 source!(DirectOpenRequest: users encrypted);
 source!(RoomInfoRequest: room floors consistency epoch);
@@ -1972,8 +2016,8 @@ source!(BlocksRequest: after limit floors consistency);
 source!(InboxSetRequest: room hidden until_message silenced epoch notify);
 source!(ReportRequest: room key idempotency_key seq reason epoch);
 source!(UserExportRequest: user after);
-source!(UserDeleteRequest: user key idempotency_key erase);
-source!(UserDeletionRequest: user after);
+source!(UserDeleteRequest: user key idempotency_key erase keep_settings appoint_owners);
+source!(UserDeletionRequest: user after rooms_after);
 target!(Empty:);
 target!(Error: code name temporary message action retry_after_ms seq member committed cluster forks home limit);
 target!(Session: session user cluster ping_ms server_time expires_at limits recoveries features region peers);
@@ -1985,12 +2029,12 @@ target!(Commit: seq epoch op shard index time chain duplicate);
 target!(RoomHead: epoch head chain op shard);
 target!(CreatedRoom: room epoch head op shard);
 target!(DeletedRoom: room epoch op shard duplicate);
-target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard mentions hidden silenced region home peers detached encrypted basis first_joined notify first_mention);
+target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard mentions hidden silenced region home peers detached encrypted basis first_joined deleted_users notify first_mention);
 target!(MemberPage: members more count op shard);
 target!(Member: user role muted muted_until read);
 target!(Inbox: rooms unread more before op shard partial ops mentions);
 target!(ShardOp: op shard);
-target!(InboxRoom: room kind title time head role muted muted_until read unread last users mentions hidden silenced encrypted notify first_mention);
+target!(InboxRoom: room kind title time head role muted muted_until read unread last users deleted_users meta mentions hidden silenced encrypted notify first_mention);
 target!(ReadMarker: room seq unread op shard index thread);
 target!(PresencePage: users more count);
 target!(Page: messages epoch first head chain older newer thread from to op shard to_time read);
@@ -1999,12 +2043,14 @@ target!(SignedReceipt: cluster shard tenant room epoch seq chain signatures);
 target!(ReplicaSignature: replica key signature);
 target!(Subscription: epoch first head next op shard counted);
 target!(Applied: op shard index);
-target!(Profile: user name avatar meta);
+target!(Profile: user name avatar meta deleted);
 target!(ProfilePage: users more op shard);
 target!(BlockPage: users more op shard);
-target!(ExportPage: profile rooms blocks entries more cursor);
+target!(ExportPage: profile rooms blocks entries more cursor inbox);
+target!(ExportedSettings: room hidden silenced notify);
 target!(ExportedRoom: room role read);
-target!(DeletionStatus: state erase percent rooms_left erased kept more op shard);
+target!(DeletionStatus: state erase percent rooms_left erased kept more op shard rooms more_rooms);
+target!(AffectedRoom: room settings_cleared ownerless owner_appointed);
 target!(Push: room; kind push::Kind,
     event Event
     live Live

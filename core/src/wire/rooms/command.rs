@@ -14,7 +14,7 @@ use crate::wire::attachments::{AttachmentChange, FileRemoval};
 use crate::wire::chat::{Command, Erase, KIND_MESSAGE, Publish};
 use crate::wire::codec::{Malformed, Put, Reader};
 use crate::wire::global::GlobalChange;
-use crate::wire::people::PersonChange;
+use crate::wire::people::{PersonChange, Quote};
 use crate::wire::splits::SplitStep;
 
 /// The command kind under which all of these are encoded.
@@ -114,6 +114,9 @@ pub enum Change<'a> {
     RemoveFile(FileRemoval<'a>),
     /// Adds a message to the room of reports, which it creates if necessary.
     Report,
+    /// A report with a copy of the reported body.
+    #[doc(hidden)]
+    QuotingReport(Quote<'a>),
     /// Ends the membership of the entry's user, who is being deleted.
     Depart,
     /// Adds a handshake to an encrypted room.
@@ -236,7 +239,10 @@ impl<'a> Action<'a> {
             Self::Person(..)
                 | Self::Global(..)
                 | Self::Attachment(..)
-                | Self::Entry(_, Change::Report | Change::Depart | Change::Handshake { .. })
+                | Self::Entry(
+                    _,
+                    Change::Report | Change::QuotingReport(_) | Change::Depart | Change::Handshake { .. }
+                )
         )
     }
 
@@ -341,7 +347,7 @@ impl<'a> Change<'a> {
         match self {
             Self::Create { .. } | Self::Update(_) => KIND_ROOM,
             Self::Member { .. } | Self::Depart => KIND_MEMBER,
-            Self::Report => KIND_MESSAGE,
+            Self::Report | Self::QuotingReport(_) => KIND_MESSAGE,
             Self::Handshake { .. } => KIND_HANDSHAKE,
             Self::Edit { .. } | Self::RemoveFile(_) => KIND_EDIT,
             Self::React { .. } => KIND_REACTION,
@@ -376,6 +382,7 @@ impl<'a> Change<'a> {
                 out.put_u8(u8::from(is_on))
             }
             Self::Report => out.put_u8(6),
+            Self::QuotingReport(quote) => out.put_u8(70).and_then(|()| quote.encode(out)),
             Self::Depart => out.put_u8(7),
             Self::Handshake { is_fence } => out.put(&[8, is_fence.into()]),
         }
@@ -402,6 +409,7 @@ impl<'a> Change<'a> {
                 is_on: flag(fields)?,
             },
             6 => Self::Report,
+            70 => Self::QuotingReport(Quote::decode(fields)?),
             7 => Self::Depart,
             8 => Self::Handshake { is_fence: flag(fields)? },
             20 => Self::RemoveFile(FileRemoval::decode(fields)?),

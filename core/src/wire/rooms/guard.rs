@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
-use super::{KIND_REACTION, KIND_ROOM, Length, RoomCommand, RoomKind, flag, optional, put_optional};
+use super::{KIND_REACTION, KIND_ROOM, Length, RoomCommand, RoomKind, Variant, flag, optional, put_optional};
 use crate::errors::ErrorCode;
 use crate::pool::Full;
 use crate::wire::chat::{Command, Erase, KIND_MESSAGE, Key, MessageEvent};
@@ -26,6 +26,8 @@ pub(super) const GUARD: u8 = 8;
 /// The command kind of [`Terms`], which a command or its guard follows, and the bytes that they add.
 const TERMS: u8 = 9;
 const TERMS_BYTES: usize = 4 + 1 + 4;
+/// This precedes a guard's variant, which comes before its other optional parts.
+const VARIANT: u8 = 0x8a;
 /// These precede a guard's mentions, regions, attachments and basis, in the place of its finding.
 const MENTIONS: u8 = 0x80;
 const REGIONS: u8 = 0x81;
@@ -44,6 +46,7 @@ pub(crate) struct Guard<'a> {
     /// The idempotency key of a command that adds no entry.
     pub(crate) key: Option<Key>,
     pub(crate) finding: Finding,
+    pub(crate) variant: Option<Variant>,
     /// The encoded [names](crate::wire::people::names) of the users whom a message or an edit mentions.
     pub(crate) mentions: Option<&'a [u8]>,
     /// The message mentions the whole room.
@@ -119,13 +122,14 @@ pub fn encode_strict_erasure(
     Guarded { terms: None, guard, command: Command::Erase(erase).into() }.encode(out)
 }
 
-/// The texts in the body of a reaction, or of a change of settings or of a member.
+/// The texts in the body of a reaction or a report, or of a change of settings or of a member.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Texts<'a> {
     pub(crate) emoji: Option<Cow<'a, str>>,
     remove: bool,
     pub(crate) user: Option<Cow<'a, str>>,
+    pub(crate) author: Option<Cow<'a, str>>,
     pub(crate) title: Option<Cow<'a, str>>,
     #[serde(borrow)]
     pub(crate) meta: Option<&'a RawValue>,
@@ -177,6 +181,7 @@ impl<'a> Guard<'a> {
         put_optional(out, self.head, P::put_u64)?;
         put_optional(out, self.kind.map(|kind| kind as u8), P::put_u8)?;
         put_optional(out, self.key, |out, key| out.put(&key.0))?;
+        self.variant.map_or(Ok(()), |variant| out.put(&[VARIANT, variant.code()]))?;
         let regions = self.regions.map(RegionChange::as_bytes);
         for (mark, part) in [(MENTIONS, self.mentions), (REGIONS, regions), (ATTACHMENTS, self.attachments)] {
             part.map_or(Ok(()), |part| out.put_u8(mark).and_then(|()| out.put_long(part)))?;
@@ -213,6 +218,11 @@ impl<'a> Guard<'a> {
         let (epoch, head) = (optional(fields, Reader::u64)?, optional(fields, Reader::u64)?);
         let kind = optional(fields, |fields| RoomKind::from_code(fields.u8()?))?;
         let key = optional(fields, |fields| fields.array().map(Key))?;
+        let variant = fields
+            .rest()
+            .starts_with(&[VARIANT])
+            .then(|| fields.u8().and(fields.u8()).and_then(Variant::from_code))
+            .transpose()?;
         let mut part =
             |mark| fields.rest().starts_with(&[mark]).then(|| fields.u8().and(fields.long())).transpose();
         let (mentions, regions, attachments) = (part(MENTIONS)?, part(REGIONS)?, part(ATTACHMENTS)?);
@@ -239,6 +249,7 @@ impl<'a> Guard<'a> {
             kind,
             key,
             finding,
+            variant,
             mentions,
             mentions_room,
             is_background,
@@ -322,6 +333,7 @@ mod tests {
             basis: Some(4),
             epoch: Some(1),
             head: Some(0),
+            variant: Some(Variant::SkipsBlockers),
             kind: Some(RoomKind::Direct),
             key: Some(Key([7; 16])),
             finding: Finding::Entry { kind: 4, parent: 2, texts: [3, 0] },

@@ -7,6 +7,7 @@ mod guard;
 mod page_counts;
 mod query;
 mod unresolved;
+mod variant;
 
 pub use tigerchat_protocol::names::DIRECT;
 
@@ -17,9 +18,10 @@ pub use self::event::{Membership, ShardEvent};
 pub(crate) use self::guard::{Finding, Guard, Guarded, Texts, UnfitParent, fingerprint, plain_emoji};
 pub use self::guard::{STRICT_RELEASE, encode_erasure, encode_strict_erasure};
 pub(crate) use self::page_counts::MemberCounts;
-pub(crate) use self::query::Encryption;
 pub use self::query::{Annotation, Asker, InboxItem, MemberItem, RoomInfo, RoomQuery};
+pub(crate) use self::query::{Encryption, InboxDetails};
 pub(crate) use self::unresolved::{FeedCounts, UnresolvedMarker};
+pub(crate) use self::variant::Variant;
 use super::codec::{Malformed, Put, Reader};
 use crate::pool::Full;
 

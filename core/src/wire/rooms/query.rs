@@ -61,6 +61,7 @@ pub enum RoomQuery<'a> {
     /// Like `Inbox`, for the rooms that match one of a token's patterns, which spaces separate. The item of a direct
     /// room goes on with the number and the names of its users. Each ends with the user's own settings and mentions and
     /// with whether it is encrypted, and the head has `older` to say so. Its second thread field is the number of mentions.
+    /// For an asker who wants annotations, further fields may follow: see `docs/reference/people-format.md`.
     InboxOf { tenant: TenantId, before: u64, limit: u32, patterns: &'a str, is_hidden: bool },
     /// The name and [`Membership`] of each room in which the user has a role or is muted, from cursor `from`.
     /// The head's thread fields are the next cursor and the version of the user's blocks. For an asker who wants
@@ -77,6 +78,7 @@ pub enum RoomQuery<'a> {
     /// may have removed part of the range.
     FindKey { tenant: TenantId, room: &'a str, key: Key, since: u64, until: u64 },
     /// A [`RoomInfo`], and the user's own settings and mentions if there are any.
+    /// The head's first thread field is the number of a direct room's deleted users.
     Info { tenant: TenantId, room: &'a str },
     /// The sizes of the tables and their use, as two [`Capacity`](super::Capacity) items.
     Capacity,
@@ -253,6 +255,43 @@ impl<'a> InboxItem<'a> {
             (fields.short_str()?, RoomKind::from_code(fields.u8()?)?, long_str(fields)?);
         let (time, state) = (fields.u64()?, Membership::decode(fields)?);
         Ok(Self { room, kind, title, time, state, has_last: flag(fields)? })
+    }
+}
+
+/// The end of an inbox's item. Without further fields it is one byte, which is all that an earlier edge can decode.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct InboxDetails<'a> {
+    pub(crate) is_encrypted: bool,
+    pub(crate) meta: &'a str,
+    pub(crate) deleted_users: u8,
+    /// The room has a later message than the one in the item.
+    pub(crate) skips_messages: bool,
+}
+
+impl<'a> InboxDetails<'a> {
+    const HAS_FIELDS: u8 = 2;
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) -> Result<(), Full> {
+        let flags = u8::from(self.is_encrypted);
+        if self.meta.is_empty() && self.deleted_users == 0 && !self.skips_messages {
+            return out.put_u8(flags);
+        }
+        out.put(&[flags | Self::HAS_FIELDS, self.deleted_users, self.skips_messages.into()])?;
+        out.put_long(self.meta.as_bytes())
+    }
+
+    pub(crate) fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let flags = fields.u8()?;
+        let is_encrypted = flags & 1 != 0;
+        if flags & Self::HAS_FIELDS == 0 {
+            return Ok(Self { is_encrypted, ..Self::default() });
+        }
+        Ok(Self {
+            is_encrypted,
+            deleted_users: fields.u8()?,
+            skips_messages: flag(fields)?,
+            meta: long_str(fields)?,
+        })
     }
 }
 

@@ -29,6 +29,7 @@ pub struct EdgeOptions {
     pub(crate) presence_counts_above: u32,
     pub(crate) restricts_immutable: bool,
     pub(crate) reserved_profiles: Vec<TenantId>,
+    pub(crate) quoting_tenants: Vec<TenantId>,
     pub(crate) global_policies: Vec<GlobalPolicy>,
     /// The time over which a stopping edge disconnects its clients.
     pub drain: Duration,
@@ -77,6 +78,7 @@ impl EdgeOptions {
             presence_counts_above: PRESENCE_COUNTS_ABOVE,
             restricts_immutable: false,
             reserved_profiles: Vec::new(),
+            quoting_tenants: Vec::new(),
             global_policies: Vec::new(),
             drain: Duration::ZERO,
             loops: 1,
@@ -116,6 +118,7 @@ impl EdgeOptions {
         edge.set_fair_shares(&self.fair_shares);
         edge.restrict_immutable(self.restricts_immutable);
         edge.reserve_profiles(&self.reserved_profiles);
+        edge.quote_in_reports(&self.quoting_tenants);
         edge.restrict_global_rooms(&self.global_policies);
         edge.set_regions(self.regions.clone());
         edge.set_attachments(self.attachments.as_ref().map(|(settings, _)| settings.clone()));

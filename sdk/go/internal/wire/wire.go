@@ -79,6 +79,8 @@ type RoomCreateRequest struct {
 	Regions []string `json:"regions,omitzero"`
 	// Makes a private room end-to-end encrypted.
 	Encrypted *bool `json:"encrypted,omitzero"`
+	// Leaves out the members who have blocked the caller.
+	SkipBlocked *bool `json:"skip_blocked,omitzero"`
 }
 
 type NewMember struct {
@@ -463,12 +465,18 @@ type UserDeleteRequest struct {
 	IdempotencyKey *string `json:"idempotency_key,omitzero"`
 	// Also erases all that the user wrote.
 	Erase *bool `json:"erase,omitzero"`
+	// With `erase`, keeps the titles and `meta` of rooms that others use.
+	KeepSettings *bool `json:"keep_settings,omitzero"`
+	// Gives each room whose last owner the user is a new owner.
+	AppointOwners *bool `json:"appoint_owners,omitzero"`
 }
 
 type UserDeletionRequest struct {
 	User string `json:"user"`
 	// The last room of the previous `kept`.
 	After *string `json:"after,omitzero"`
+	// The last room of the previous `rooms`.
+	RoomsAfter *string `json:"rooms_after,omitzero"`
 }
 
 type Empty struct {
@@ -631,6 +639,8 @@ type RoomDetails struct {
 	// In an encrypted room, its latest fence, and a time before which the user was never a member.
 	Basis       *uint64 `json:"basis,string,omitzero"`
 	FirstJoined *uint64 `json:"first_joined,string,omitzero"`
+	// The number of a direct room's users who have been deleted.
+	DeletedUsers *uint32 `json:"deleted_users,omitzero"`
 	// `mentions` or `none`. Absent if the room notifies of all messages.
 	Notify *string `json:"notify,omitzero"`
 	// The first unread message that mentions the user.
@@ -694,6 +704,9 @@ type InboxRoom struct {
 	Last *Event `json:"last,omitzero"`
 	// All users of a direct room.
 	Users []string `json:"users,omitzero"`
+	// The number of a direct room's users who have been deleted.
+	DeletedUsers *uint32         `json:"deleted_users,omitzero"`
+	Meta         json.RawMessage `json:"meta,omitzero"`
 	// The unread messages that mention the user.
 	Mentions  *uint32 `json:"mentions,omitzero"`
 	Hidden    *bool   `json:"hidden,omitzero"`
@@ -794,6 +807,8 @@ type Profile struct {
 	Name   *string         `json:"name,omitzero"`
 	Avatar *string         `json:"avatar,omitzero"`
 	Meta   json.RawMessage `json:"meta,omitzero"`
+	// The user was deleted, and has had no profile since.
+	Deleted *bool `json:"deleted,omitzero"`
 }
 
 type ProfilePage struct {
@@ -820,6 +835,15 @@ type ExportPage struct {
 	Entries []Change       `json:"entries,omitzero"`
 	More    bool           `json:"more"`
 	Cursor  *string        `json:"cursor,omitzero"`
+	// The rooms for which the user has inbox settings.
+	Inbox []ExportedSettings `json:"inbox,omitzero"`
+}
+
+type ExportedSettings struct {
+	Room     string  `json:"room"`
+	Hidden   *bool   `json:"hidden,omitzero"`
+	Silenced *bool   `json:"silenced,omitzero"`
+	Notify   *string `json:"notify,omitzero"`
 }
 
 type ExportedRoom struct {
@@ -841,6 +865,17 @@ type DeletionStatus struct {
 	More  bool     `json:"more"`
 	Op    uint64   `json:"op,string"`
 	Shard uint32   `json:"shard"`
+	// The rooms that have lost a setting or their last owner.
+	Rooms     []AffectedRoom `json:"rooms,omitzero"`
+	MoreRooms *bool          `json:"more_rooms,omitzero"`
+}
+
+type AffectedRoom struct {
+	Room string `json:"room"`
+	// Its title or `meta` was erased.
+	SettingsCleared bool `json:"settings_cleared"`
+	Ownerless       bool `json:"ownerless"`
+	OwnerAppointed  bool `json:"owner_appointed"`
 }
 
 type Push struct {

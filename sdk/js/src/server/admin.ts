@@ -8,7 +8,7 @@ import { ClientError, isError, ServerError, TigerChatError, type WireError } fro
 import { featuresFor, unsupported } from "../features.js";
 import { REPLICA_READ } from "../generated/methods.js";
 import { withKey } from "../keys.js";
-import type { ChangePage, ChangesQuery, Committed, Deletion, ExportPage, Method, Op, Params, PublishOptions, Result } from "../protocol.js";
+import type { ChangePage, ChangesQuery, Committed, Deletion, DeletionOptions, ExportPage, Method, Op, Params, PublishOptions, Result } from "../protocol.js";
 import { DEADLINE_MS, isDeletionInDoubt, mayRetry, retryDelay } from "../retry.js";
 
 /** The time for one request, so that a silent edge leaves time to try another. */
@@ -83,17 +83,22 @@ export class Admin extends Api {
   }
 
   /** Starts to delete a user. With `erase`, also all that they wrote outside immutable rooms. */
-  userDelete(user: string, options?: { erase?: boolean; idempotency_key?: string }): Promise<Result<"user_delete">> {
+  userDelete(user: string, options?: DeletionOptions): Promise<Result<"user_delete">> {
     return this.call("user_delete", { ...options, user });
   }
 
-  /** The progress of a user's deletion, with all pages of `kept`. */
+  /** The progress of a user's deletion, with all pages of `kept` and `rooms`. */
   async userDeletion(user: string, options?: CallOptions): Promise<Deletion> {
     const deletion = await this.call("user_deletion", { user }, options);
     while (deletion.more) {
       const { kept, more } = await this.call("user_deletion", { user, after: deletion.kept.at(-1) }, options);
       deletion.kept.push(...kept);
       deletion.more = more;
+    }
+    while (deletion.rooms && deletion.more_rooms) {
+      const page = await this.call("user_deletion", { user, rooms_after: deletion.rooms.at(-1)?.room }, options);
+      deletion.rooms.push(...page.rooms ?? []);
+      deletion.more_rooms = page.more_rooms ?? false;
     }
     return deletion;
   }

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tigerchat_protocol::client::{
-    is_repeatable, needs_attention, needs_conditions, needs_encryption, needs_global, needs_people,
+    is_repeatable, needs_accounts, needs_attention, needs_conditions, needs_encryption, needs_global,
+    needs_people,
 };
 use tigerchat_protocol::key::Key;
 use tigerchat_protocol::methods::{Fact, Feature, Method};
@@ -111,6 +112,7 @@ impl Admin {
         let needs = [
             (Feature::Conditions, needs_conditions(&method, &params)),
             (Feature::People, needs_people(&method, &params)),
+            (Feature::Accounts, needs_accounts(&params)),
             (Feature::Attention, needs_attention(&method, &params)),
             (Feature::Global, needs_global(&params)),
             (Feature::Encryption, needs_encryption(&params)),

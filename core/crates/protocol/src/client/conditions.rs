@@ -31,6 +31,9 @@ pub(super) struct Target {
     pub(super) seq: Option<Json>,
     mentions: Option<Json>,
     hidden: Option<Json>,
+    skip_blocked: Option<Json>,
+    keep_settings: Option<Json>,
+    appoint_owners: Option<Json>,
     mention_room: Option<Json>,
     around_unread: Option<Json>,
     replies: Option<Json>,
@@ -87,6 +90,13 @@ impl Target {
         }
     }
 
+    pub(super) fn needs_accounts(&self) -> bool {
+        [&self.skip_blocked, &self.keep_settings, &self.appoint_owners]
+            .into_iter()
+            .flatten()
+            .any(|it| it.as_str() == "true")
+    }
+
     pub(super) fn needs_global(&self) -> bool {
         self.regions.or(self.detach).or(self.home).is_some()
             || self.global.as_ref().is_some_and(|global| global.as_str() == "true")
@@ -117,6 +127,12 @@ pub fn needs_people(method: &str, params: &Json) -> bool {
 #[must_use]
 pub fn needs_attention(method: &str, params: &Json) -> bool {
     Target::of(params).needs_attention(method)
+}
+
+/// Whether a command has a field that a server without the feature `accounts` would ignore.
+#[must_use]
+pub fn needs_accounts(params: &Json) -> bool {
+    Target::of(params).needs_accounts()
 }
 
 /// Whether a command has a member that a server without the feature `global` would ignore.

@@ -284,6 +284,7 @@ impl Connection {
         cx.has_people = is_listed(Feature::People);
         cx.has_global = is_listed(Feature::Global);
         cx.has_encryption = is_listed(Feature::Encryption);
+        cx.has_accounts = is_listed(Feature::Accounts);
         cx.has_attention = is_listed(Feature::Attention);
         cx.needs_presence = false;
 

@@ -55,6 +55,7 @@ pub(super) struct Context {
     pub(super) has_global: bool,
     pub(super) has_encryption: bool,
     pub(super) has_attention: bool,
+    pub(super) has_accounts: bool,
     /// The edge has refused `"presence":"none"`, as an earlier server does.
     pub(super) needs_presence: bool,
     pub(super) epochs: Epochs,
@@ -88,6 +89,7 @@ impl Context {
             has_global: false,
             has_encryption: false,
             has_attention: false,
+            has_accounts: false,
             needs_presence: false,
             epochs: Epochs::default(),
             heads: Recent::default(),
@@ -114,6 +116,7 @@ impl Context {
     pub(super) fn lacks_feature(&self, method: &str, target: &Target) -> bool {
         (!self.has_conditions && target.needs_conditions(method))
             || (!self.has_people && target.needs_people(method))
+            || (!self.has_accounts && target.needs_accounts())
             || (!self.has_attention && target.needs_attention(method))
             || (!self.has_global && target.needs_global())
             || (!self.has_encryption && target.needs_encryption())

@@ -27,7 +27,9 @@ mod tests;
 
 pub use self::calls::is_repeatable;
 pub use self::chain::verify_chain;
-pub use self::conditions::{needs_attention, needs_conditions, needs_encryption, needs_global, needs_people};
+pub use self::conditions::{
+    needs_accounts, needs_attention, needs_conditions, needs_encryption, needs_global, needs_people,
+};
 pub use self::config::{Backoff, Config};
 pub use self::cursor::{Start, SubscribeOptions};
 pub use self::entry::{Edited, Entry, EntryKind, Origin, Position, Reaction};

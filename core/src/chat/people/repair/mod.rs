@@ -37,7 +37,7 @@ fn check_person(subject: Subject<'_>, person: &PersonId) -> Result<(), ErrorCode
 
 /// The record of a deletion that is not queued.
 fn finished(deleted: Deleted) -> Deletion {
-    let deletion = Deletion { id: deleted.time, erases: deleted.erases, percent: 100, ..Deletion::default() };
+    let deletion = Deletion { id: deleted.time, mode: deleted.mode, percent: 100, ..Deletion::default() };
     assert!(deletion.is_done());
     deletion
 }
@@ -135,7 +135,7 @@ impl Chat {
         let person = &deleted.person;
         let time = deleted.time.get();
         if let Some(other) = self.deletion_of(source, person) {
-            if other.id >= time && !(adds_erasure && other.erases < deleted.erases) {
+            if other.id >= time && (!adds_erasure || other.mode.covers(deleted.mode)) {
                 return Ok(());
             }
             if !other.is_done() {
@@ -148,7 +148,7 @@ impl Chat {
             self.revoke_again(turn, subject, time / 1_000_000, feed)?;
         }
         if self.profile_time(source, person) <= time {
-            self.put_profile(person, [Some(""); 3]);
+            self.delete_profile(person);
         }
         self.remove_devices(person, 0..=time);
         self.put_result(&id_key(Tag::Deletion, person, &[]), &finished(deleted));

@@ -118,7 +118,7 @@ impl Chat {
     pub fn is_erasing_user(&self, tenant: TenantId, user: &str, blocks: &mut dyn Blocks) -> Option<bool> {
         let source = &mut Source::new(blocks);
         let deletion = self.deletion_of(source, &person_id(tenant, user));
-        source.check().ok().map(|()| deletion.is_some_and(|it| it.erases > 0 && !it.is_done()))
+        source.check().ok().map(|()| deletion.is_some_and(|it| it.mode.erases() && !it.is_done()))
     }
 
     /// Whether a user's last deletion was one without erasure, for the simulator. `None` if that cannot be read.
@@ -131,7 +131,7 @@ impl Chat {
     ) -> Option<bool> {
         let source = &mut Source::new(blocks);
         let deletion = self.deletion_of(source, &person_id(tenant, user));
-        source.check().ok().map(|()| deletion.is_some_and(|it| it.erases == 0))
+        source.check().ok().map(|()| deletion.is_some_and(|it| !it.mode.erases()))
     }
 
     /// Passes a tenant's rows to `sink`, in order from a [key](UserRow::key) on.
@@ -163,7 +163,12 @@ impl Chat {
                 }
                 UserTable::Deletions => {
                     let deletion = Deletion::read_from_bytes(value).unwrap_or_default();
-                    UserRow { time: deletion.id.get(), flag: deletion.erases > 0, ..row }
+                    UserRow {
+                        time: deletion.id.get(),
+                        flag: deletion.mode.erases(),
+                        keeps_settings: deletion.mode.keeps_settings(),
+                        ..row
+                    }
                 }
                 UserTable::Devices => UserRow {
                     time: Device::read_from_prefix(value).map_or(0, |(it, _)| it.added.get()),

@@ -23,8 +23,8 @@ use crate::types::TenantId;
 use crate::wire::chat::{Erase, JSON, Key, MessageEvent, Publish, USER_NAME_MAX};
 use crate::wire::codec::Put as _;
 use crate::wire::people::repair::{DELETED_MAX, Deleted, RemainsPlace, admin_command, member_body};
-use crate::wire::people::{Deletion, person_id};
-use crate::wire::rooms::{Action, Change, Finding, Guard, KIND_MEMBER};
+use crate::wire::people::{Deletion, Quote, REPORTS, person_id};
+use crate::wire::rooms::{Action, Change, Finding, Guard, KIND_MEMBER, KIND_ROOM, Texts};
 
 /// The entries and members that one answer examines, so that it does not delay commits. A room counts as several.
 const STEPS_MAX: u32 = 2048;
@@ -78,7 +78,7 @@ fn has_passed(chat: &Chat, source: &mut Source<'_>, deleted: &Deleted) -> bool {
     source.scan(&chat.forest, &id_key(Tag::Deletion, &deleted.person, &[]), &[], &mut |_, value| {
         let own = Deletion::read_from_bytes(value).unwrap_or_default();
         let is_repeat = own.step == 0 && own.is_done();
-        has_passed = !is_repeat && own.id.get() >= deleted.time.get() && own.erases >= deleted.erases;
+        has_passed = !is_repeat && own.id.get() >= deleted.time.get() && own.mode.covers(deleted.mode);
         !has_passed
     });
     has_passed
@@ -92,6 +92,12 @@ impl Search<'_, '_> {
     fn deletion_of(&self, user: &str) -> Option<Deleted> {
         let person = person_id(self.tenant, user);
         self.deleted.iter().find(|it| it.person == person).copied()
+    }
+
+    /// The deletion of the user whom an entry quotes, if that is a report.
+    fn deletion_of_quoted(&self, entry: &MessageEvent<'_>) -> Option<Deleted> {
+        let report = Quote::text_before((entry.room == REPORTS).then_some(entry.body)?)?;
+        self.deletion_of(&Texts::of(&[report, b"}"].concat()).author?)
     }
 
     fn put(&mut self, action: Action<'_>, guard: Guard<'_>) -> bool {
@@ -157,20 +163,26 @@ impl Search<'_, '_> {
     }
 
     /// Returns whether all have been passed.
-    fn entries(&mut self, id: RoomId, blocks: &mut dyn Blocks) -> Result<bool, Unanswered> {
+    fn entries(&mut self, id: RoomId, blocks: &mut BlockBudget<'_>) -> Result<bool, Unanswered> {
         let chat = self.chat;
         let head = chat.room_row(id).head;
         self.at.next = self.at.next.get().max(chat.first(id)).into();
         if self.at.next > head
             || chat.require_mutable(id).is_err()
-            || self.deleted.iter().all(|it| it.erases == 0)
+            || (self.deleted.iter().all(|it| !it.mode.erases())
+                && tables::room_name(&chat.forest, id) != REPORTS)
         {
             return Ok(true);
         }
 
+        // The departures of this page have yet to commit.
+        let stays = |user: &str| self.deletion_of(user).is_none();
+        let may_keep = self.deleted.iter().any(|it| it.mode.keeps_settings());
+        let is_shared = may_keep && blocks.rows(|source| chat.is_shared(source, id, &stays))?;
+
         let mut entries = history::ascending(chat, id, self.at.next.get(), head, self.steps_left.max(1));
         history::read(chat, &mut entries, blocks, |record| {
-            let fits = self.put_erasure(&*records::entry(&chat.forest, record)?);
+            let fits = self.put_erasure(&*records::entry(&chat.forest, record)?, is_shared);
             self.at.next += u64::from(fits);
             self.steps_left = self.steps_left.saturating_sub(1);
             Ok(fits)
@@ -179,9 +191,13 @@ impl Search<'_, '_> {
     }
 
     /// Returns false if the entry needs an erasure that does not fit.
-    fn put_erasure(&mut self, entry: &MessageEvent<'_>) -> bool {
-        let is_covered = |it: &Deleted| it.erases > 0 && entry.time <= it.time.get() && has_text(entry);
-        let Some(deleted) = self.deletion_of(entry.author).filter(is_covered) else { return true };
+    fn put_erasure(&mut self, entry: &MessageEvent<'_>, is_shared: bool) -> bool {
+        let is_kept = |it: &Deleted| it.mode.keeps_settings() && is_shared && entry.kind == KIND_ROOM;
+        let is_covered = |it: &Deleted| it.mode.erases() && !is_kept(it) && has_text(entry);
+        let causes = [self.deletion_of(entry.author).filter(is_covered), self.deletion_of_quoted(entry)];
+        let Some(deleted) = causes.into_iter().flatten().find(|it| entry.time <= it.time.get()) else {
+            return true;
+        };
 
         let MessageEvent { tenant, room, epoch, seq, author, key: of, .. } = *entry;
         let key = key_of(deleted, room, seq);

@@ -10,7 +10,7 @@ use zerocopy::FromBytes as _;
 use super::{Valid, consistency, key, known_user, message_seq, meta, name_page, page_start};
 use crate::edge::api::{Arguments, Mentions, PeopleRequest, Refusal, Request};
 use crate::wire::codec::Put as _;
-use crate::wire::people::{Hiding, Level, MENTIONS_MAX, PROFILE_MAX, Place, names};
+use crate::wire::people::{DeletionMode, Hiding, Level, MENTIONS_MAX, PROFILE_MAX, Place, names};
 
 const PROFILES_MAX: usize = 100;
 const REASON_MAX: usize = 1024;
@@ -129,12 +129,18 @@ pub(crate) fn user_export<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
 }
 
 pub(crate) fn user_delete<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
-    let (user, erases) = (user(members)?, members.flag("erase")? == Some(true));
-    Ok(Request::People(PeopleRequest::Delete { user, erases, key: key(members)? }))
+    let user = user(members)?;
+    let mode = DeletionMode::erasing(members.flag("erase")? == Some(true))
+        .keeping_settings(members.flag("keep_settings")? == Some(true))
+        .appointing_owners(members.flag("appoint_owners")? == Some(true));
+    Ok(Request::People(PeopleRequest::Delete { user, mode, key: key(members)? }))
 }
 
 pub(crate) fn user_deletion<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
-    let after =
-        page_start(members.text("after")?).map_err(|_| Refusal::of_member("after", "must be a room name"))?;
-    Ok(Request::People(PeopleRequest::Deletion { user: user(members)?, after }))
+    let start = |field: &'static str| {
+        page_start(members.text(field)?).map_err(|_| Refusal::of_member(field, "must be a room name"))
+    };
+    let after = start("after")?;
+    let rooms_after = start("rooms_after")?;
+    Ok(Request::People(PeopleRequest::Deletion { user: user(members)?, after, rooms_after }))
 }

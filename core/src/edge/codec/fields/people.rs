@@ -4,11 +4,11 @@ use data_encoding::{BASE64, BASE64URL_NOPAD};
 use zerocopy::IntoBytes as _;
 
 use super::{Fields, ITEM, Written, change, op};
-use crate::edge::api::{PeopleReply, ShardOp};
+use crate::edge::api::{PeopleReply, ShardOp, ShownUser};
 use crate::types::ShardId;
 use crate::wire::changes::ChangeItem;
 use crate::wire::people::devices::{Device, fields};
-use crate::wire::people::{AccountItem, Badge, Deletion, Profile, names};
+use crate::wire::people::{AccountItem, Badge, Deletion, RoomEffects, names};
 
 pub(super) fn badge<F: Fields + ?Sized>(out: &mut F, badge: Badge) {
     if badge.mentions > 0 {
@@ -41,7 +41,7 @@ pub(super) fn reply<F: Fields + ?Sized>(out: &mut F, reply: PeopleReply<'_>, at:
             return Ok(());
         }
         PeopleReply::Profiles { users, more } => {
-            out.list("users", |out| users.iter().try_for_each(|(user, it)| profile(out, ITEM, user, it)))?;
+            out.list("users", |out| users.iter().try_for_each(|user| profile(out, ITEM, user)))?;
             more
         }
         PeopleReply::Package { bytes, is_last_resort } => {
@@ -60,8 +60,12 @@ pub(super) fn reply<F: Fields + ?Sized>(out: &mut F, reply: PeopleReply<'_>, at:
             out.list("users", |out| users.iter().for_each(|user| out.text(ITEM, user)));
             more
         }
-        PeopleReply::Deletion { state, kept, more } => {
+        PeopleReply::Deletion { state, kept, more, rooms, more_rooms } => {
             deletion(out, state);
+            if !rooms.is_empty() {
+                out.objects("rooms", rooms, affected_room);
+                out.flag("more_rooms", more_rooms);
+            }
             out.list("kept", |out| kept.iter().for_each(|room| out.text(ITEM, room)));
             more
         }
@@ -71,15 +75,14 @@ pub(super) fn reply<F: Fields + ?Sized>(out: &mut F, reply: PeopleReply<'_>, at:
     Ok(())
 }
 
-fn profile<F: Fields + ?Sized>(
-    out: &mut F,
-    field: &str,
-    user: &str,
-    &[name, avatar, meta]: &Profile<'_>,
-) -> Written<F> {
+fn profile<F: Fields + ?Sized>(out: &mut F, field: &str, user: &ShownUser<'_>) -> Written<F> {
+    let [name, avatar, meta] = user.profile;
     out.object(field, |out| {
-        let texts = [("user", user), ("name", name), ("avatar", avatar)];
+        let texts = [("user", user.name), ("name", name), ("avatar", avatar)];
         texts.iter().filter(|(_, text)| !text.is_empty()).for_each(|(field, text)| out.text(field, text));
+        if user.is_deleted {
+            out.flag("deleted", true);
+        }
         if meta.is_empty() { Ok(()) } else { out.json("meta", |out| out.extend_from_slice(meta.as_bytes())) }
     })
 }
@@ -103,7 +106,7 @@ fn export<F: Fields + ?Sized>(
     items: &[AccountItem<'_>],
 ) -> Written<F> {
     if let Some(AccountItem::Profile(texts)) = items.first() {
-        profile(out, "profile", user, texts)?;
+        profile(out, "profile", &ShownUser { name: user, profile: *texts, is_deleted: false })?;
     }
     let write = |out: &mut F, list: &str, item: &AccountItem<'_>| {
         match (list, *item) {
@@ -114,6 +117,10 @@ fn export<F: Fields + ?Sized>(
                     out.big("read", read);
                 }
             }),
+            ("inbox", AccountItem::Inbox(room, settings)) => out.object(ITEM, |out| {
+                out.text("room", room);
+                badge(out, settings);
+            }),
             ("blocks", AccountItem::Block { user, .. }) => out.text(ITEM, user),
             ("entries", AccountItem::Entry(entry)) => {
                 out.object(ITEM, |out| change(out, shard, &ChangeItem::Entry(entry)))?;
@@ -122,7 +129,8 @@ fn export<F: Fields + ?Sized>(
         }
         Ok(())
     };
-    let mut lists = ["rooms", "blocks", "entries"].into_iter();
+    let has_settings = items.iter().any(|item| matches!(item, AccountItem::Inbox(..)));
+    let mut lists = ["rooms", "blocks", "entries"].into_iter().chain(has_settings.then_some("inbox"));
     lists.try_for_each(|list| out.list(list, |out| items.iter().try_for_each(|item| write(out, list, item))))
 }
 
@@ -133,10 +141,23 @@ fn deletion<F: Fields + ?Sized>(out: &mut F, state: Option<Deletion>) {
         Some(it) if it.step == 0 => "waiting",
         Some(_) => "running",
     };
-    let Deletion { erases, percent, rooms_left, erased, .. } = state.unwrap_or_default();
+    let Deletion { mode, percent, rooms_left, erased, .. } = state.unwrap_or_default();
     out.text("state", name);
-    out.flag("erase", erases > 0);
+    out.flag("erase", mode.erases());
     out.number("percent", percent.into());
     out.number("rooms_left", rooms_left.get());
     out.number("erased", erased.get());
+}
+
+fn affected_room<F: Fields + ?Sized>(out: &mut F, &(room, effects): &(&str, RoomEffects)) {
+    out.text("room", room);
+    out.flag("settings_cleared", effects.has(RoomEffects::SETTINGS_CLEARED));
+    out.flag("ownerless", effects.has(RoomEffects::OWNERLESS));
+    out.flag("owner_appointed", effects.has(RoomEffects::OWNER_APPOINTED));
+}
+
+pub(super) fn deleted_users<F: Fields + ?Sized>(out: &mut F, count: u64) {
+    if count > 0 {
+        out.number("deleted_users", count);
+    }
 }

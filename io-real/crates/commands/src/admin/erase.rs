@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ReplicaId, TenantId};
+use tigerchat_core::wire::Withdrawal;
 use tigerchat_core::wire::chat::{
     AnswerHead, Command as ChatCommand, Erase, KIND_ERASURE, KIND_MESSAGE, Key, Outcome, Query, RoomEvent,
 };
@@ -44,7 +45,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 /// The most messages per command, which is the limit on pending erasures.
 const RANGE_MAX: u64 = 256;
 /// The author of the erasure record.
-const OPERATOR: &str = "operator";
+pub(super) const OPERATOR: &str = "operator";
 /// The same for an entry of a user who has that name.
 const OTHER_OPERATOR: &str = "cluster-operator";
 
@@ -64,7 +65,7 @@ pub(super) struct Session {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum EraseError {
+pub(super) enum EraseError {
     #[error("expected 1 to {RANGE_MAX} messages, starting at sequence 1 or later, found {first} to {last}")]
     Range { first: u64, last: u64 },
     #[error("{}", numbered(ErrorCode::PositionAhead, format_args!(
@@ -125,6 +126,7 @@ pub(crate) fn run(args: &cli::Erase) -> Result<(), Failure> {
     let (mut session, mut op, mut count) = (None, 0, 0);
     let mut last_erasure = 0;
     let mut failed = None;
+    let mut erased = Vec::new();
     let target =
         Target { tenant, room: &args.room, epoch: None, is_range: args.from.is_some(), now: args.now };
     for seq in first..=last {
@@ -132,6 +134,7 @@ pub(crate) fn run(args: &cli::Erase) -> Result<(), Failure> {
             Ok(Ok(outcome)) => {
                 (op, count) = (outcome.op, count + 1);
                 last_erasure = outcome.seq;
+                erased.push(Withdrawal { epoch: outcome.epoch, seq, ..Withdrawal::default() });
                 continue;
             }
             // A range skips the records of earlier erasures.
@@ -157,6 +160,8 @@ pub(crate) fn run(args: &cli::Erase) -> Result<(), Failure> {
             "{count} of messages {first} to {last} of room {room} are erased as of op {op}, and are no longer served{place}"
         );
     }
+    let withdrawn = super::quotes::withdraw(args, tenant, &erased);
+
     // Even if the rest of a range failed, the erased part must leave the disks.
     if args.now {
         operator.clear(op, session)?;
@@ -169,7 +174,7 @@ pub(crate) fn run(args: &cli::Erase) -> Result<(), Failure> {
     }
 
     let followed = copies.follow_erasure(args, tenant, first, last_erasure);
-    failed.map_or(followed, |error| Err(error.into()))
+    failed.map_or(followed.and(withdrawn), |error| Err(error.into()))
 }
 
 /// The first and last sequence numbers to erase.
@@ -278,7 +283,7 @@ impl Operator {
     }
 
     /// Advances the log until every member and mirror confirms that its disk holds nothing that was erased up to `op`.
-    fn clear(&mut self, op: u64, mut session: Option<Session>) -> Result<(), EraseError> {
+    pub(super) fn clear(&mut self, op: u64, mut session: Option<Session>) -> Result<(), EraseError> {
         let began = Instant::now();
         let (mut clean, mut ops) = (Vec::<u16>::new(), 0);
         let (mut progressed, mut printed) = (began, began);
@@ -324,7 +329,7 @@ impl Operator {
     }
 
     /// Commits empty ops, which cause checkpoints and overwrite log slots. Returns how many were acknowledged.
-    fn drive(&mut self, session: &mut Option<Session>) -> u32 {
+    pub(super) fn drive(&mut self, session: &mut Option<Session>) -> u32 {
         let mut answered = 0;
         for _ in 0..OPS {
             let Ok(mut open) = session.take().map_or_else(|| self.open(), Ok) else {

@@ -11,6 +11,7 @@ pub(crate) mod erase;
 mod error;
 mod members_output;
 mod peers;
+mod quotes;
 pub(crate) mod repairs;
 pub(crate) mod retention;
 pub(crate) mod revoke;

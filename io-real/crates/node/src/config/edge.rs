@@ -89,6 +89,12 @@ impl Config {
                 .filter(|it| it.reserves_profiles == Some(true))
                 .map(|it| it.id)
                 .collect(),
+            quoting_tenants: self
+                .tenants
+                .iter()
+                .filter(|it| it.quotes_reports == Some(true))
+                .map(|it| it.id)
+                .collect(),
             quotas: tenants::quotas(&self.tenants),
             fair_shares: tenants::fair_shares(if values.parsed("edge.fair_shares") {
                 &self.tenants

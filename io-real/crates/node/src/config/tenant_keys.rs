@@ -131,6 +131,7 @@ impl Config {
         listed.quota_percent = tenant.quota_percent.or(listed.quota_percent);
         listed.user_quota_percent = tenant.user_quota_percent.or(listed.user_quota_percent);
         listed.reserves_profiles = tenant.reserves_profiles.or(listed.reserves_profiles);
+        listed.quotes_reports = tenant.quotes_reports.or(listed.quotes_reports);
         listed.reserves_global_rooms = tenant.reserves_global_rooms.or(listed.reserves_global_rooms);
         listed.global_prefix = tenant.global_prefix.or(listed.global_prefix.take());
         listed.attachments = tenant.attachments.or(std::mem::take(&mut listed.attachments));

@@ -5,6 +5,7 @@ use tigerchat_core::fork::reconcile::{Reading, read_by, repeated_by};
 use tigerchat_core::shard::map::SYSTEM;
 use tigerchat_core::shard::membership::Change;
 use tigerchat_core::vsr::edges::limit::RaiseEdges;
+use tigerchat_core::wire::PersonChange;
 use tigerchat_core::wire::chat::{Command as ChatCommand, Query};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::REQUEST_HEADER;
@@ -62,6 +63,9 @@ fn command(commands: &[u8]) -> Option<Action> {
     Some(match command.action {
         rooms::Action::Plain(ChatCommand::Erase(it)) => {
             Action::Erase { tenant: it.tenant.0, room: it.room.into(), seq: it.seq, now: it.now }
+        }
+        rooms::Action::Person(eraser, PersonChange::Withdraw(it)) if !it.room.is_empty() => {
+            Action::Erase { tenant: eraser.tenant.0, room: it.room.into(), seq: it.seq, now: it.now }
         }
         rooms::Action::Plain(ChatCommand::Retain(it)) => Action::Retention {
             tenant: it.tenant.0,

@@ -38,6 +38,7 @@ pub(crate) const TENANT_FIELDS: &[Field] = &[
     ("quota_percent", Edges, "1 to 100", "Its share of each of the shard's tables. The default is 100 for a sole tenant, and otherwise 50. With `edge.fair_shares`, a given value also limits its stored bytes and connections."),
     ("user_quota_percent", Edges, "1 to 100", "The [share](../operating/tenants.md#quotas) of one of its users. The default is 10."),
     ("profiles", Edges, "user or server", "Who may change a user's [profile](../clients/people.md#profiles). With `server` it takes a server token. The default is `user`."),
+    ("report_quotes", Edges, "true or false", "Whether a report has a [copy of the reported message](../clients/people.md#quotes), which its author cannot erase. The default is `false`."),
     ("global_rooms", Edges, "user or server", "Who may create a [global room](../clients/global-rooms.md#create-a-room). The default is `edge.global_rooms`."),
     ("global_prefix", Edges, "the start of a room's name", "The names that are reserved for global rooms. The default is `edge.global_prefix`."),
     ("attachment_size", Edges, "a size such as `25MiB`, up to `5GiB`", "The largest [attachment](../operating/attachments.md). The default is `25MiB`."),
@@ -70,6 +71,7 @@ pub struct Tenant {
     pub(super) quota_percent: Option<u8>,
     pub(super) user_quota_percent: Option<u8>,
     pub(super) reserves_profiles: Option<bool>,
+    pub(super) quotes_reports: Option<bool>,
     pub(super) reserves_global_rooms: Option<bool>,
     pub(super) global_prefix: Option<String>,
     pub(super) attachments: attachments::Given,
@@ -142,6 +144,7 @@ impl Tenant {
             quota_percent: None,
             user_quota_percent: None,
             reserves_profiles: None,
+            quotes_reports: None,
             reserves_global_rooms: None,
             global_prefix: None,
             attachments: attachments::Given::default(),
@@ -201,6 +204,7 @@ impl Tenant {
             |field| table.get(field, |text| matches!(text, "user" | "server").then(|| text == "server"));
         Ok(Self {
             reserves_profiles: needs_server("profiles")?,
+            quotes_reports: table.parsed("report_quotes")?,
             reserves_global_rooms: needs_server("global_rooms")?,
             global_prefix: table.get("global_prefix", |text| is_room_name(text).then(|| text.into()))?,
             attachments: attachments::Given::read(table)?,

@@ -1,0 +1,103 @@
+//! The copy of a message in its report.
+
+use serde_json::{Value, json};
+use tigerchat_core::types::TenantId;
+
+use super::delete_ada;
+use crate::edge::shards::{self, room};
+use crate::rooms::harness;
+use crate::rooms::purges::{self, SECRET, TIME_MS};
+use crate::support::gateway::{Harness, limits};
+
+fn quoting(mut harness: Harness) -> Harness {
+    (0..2).for_each(|edge| harness.edge(edge).quote_in_reports(&[TenantId(1)]));
+    harness
+}
+
+/// Ada sends a room's first message, and bob reports it.
+fn report(harness: &mut Harness, room: &str, text: &str) {
+    let mut ada = harness.user(0, "ada");
+    ada.ok(harness, "room_open", json!({"room": room}));
+    ada.send(harness, room, text);
+    harness.user(1, "bob").ok(harness, "report", json!({"room": room, "seq": 1, "idempotency_key": room}));
+}
+
+/// One field of each report.
+fn reported(harness: &mut Harness, field: &str) -> Value {
+    let query = json!({"room": "@reports", "current": true, "consistency": "linearizable"});
+    let page = harness.user(0, "server").ok(harness, "history", query);
+    page["messages"].as_array().unwrap().iter().map(|it| it["body"][field].clone()).collect()
+}
+
+#[test]
+fn a_report_has_no_quote_by_default() {
+    let harness = &mut harness();
+    report(harness, "open", "threat");
+    assert_eq!(reported(harness, "quote"), json!([null]));
+}
+
+#[test]
+fn a_quote_has_the_current_body_and_outlasts_its_authors_erasure() {
+    let harness = &mut quoting(harness());
+    let mut ada = harness.user(0, "ada");
+    let mut bob = harness.user(1, "bob");
+    report(harness, "open", "first");
+    ada.ok(harness, "edit", json!({"room": "open", "seq": 1, "body": "second"}));
+    assert_eq!(
+        bob.ok(harness, "report", json!({"room": "open", "seq": 1, "idempotency_key": "open"}))["duplicate"],
+        true
+    );
+    bob.ok(harness, "report", json!({"room": "open", "seq": 1}));
+
+    ada.ok(harness, "erase", json!({"room": "open", "seq": 1}));
+    assert_eq!(reported(harness, "quote"), json!(["first", "second"]));
+}
+
+#[test]
+fn a_message_of_the_largest_size_is_quoted_in_part() {
+    let harness = &mut quoting(harness());
+    report(harness, "open", &"é".repeat(limits().body as usize / 2 - 1));
+    assert!(reported(harness, "quote_start")[0].as_str().unwrap().starts_with("\"éé"));
+}
+
+#[test]
+fn a_backends_erasure_ends_the_quotes_from_any_shard() {
+    let harness = &mut quoting(shards::harness(&[1, 2, 3]));
+    let mut ada = harness.user(0, "ada");
+    let mut server = harness.user(1, "server");
+    harness.pass(500);
+    report(harness, "other", "stays");
+    for room in (1..=3).map(|shard| room(shard, 0)) {
+        report(harness, &room, "threat");
+        server.ok(harness, "report", json!({"as": "cy", "room": room, "seq": 1}));
+        ada.ok(harness, "erase", json!({"room": room, "seq": 1}));
+        server.ok(harness, "erase", json!({"room": room, "seq": 1}));
+    }
+    assert_eq!(reported(harness, "quote"), json!(["stays", null, null, null, null, null, null]));
+}
+
+#[test]
+fn a_backends_erasure_ends_a_quote_after_the_setting_is_turned_off() {
+    let harness = &mut quoting(harness());
+    let mut server = harness.user(0, "server");
+    report(harness, "open", "threat");
+    harness.edge(0).quote_in_reports(&[]);
+    server.ok(harness, "erase", json!({"room": "open", "seq": 1}));
+    harness.pass(100);
+    assert_eq!(reported(harness, "quote"), json!([null]));
+}
+
+#[test]
+fn the_authors_deletion_takes_the_quotes_off_the_disks() {
+    let harness = &mut quoting(purges::harness());
+    let mut bob = harness.user(0, "bob");
+    bob.ok(harness, "room_create", json!({"room": "team"}));
+    for room in ["one", "two"] {
+        report(harness, room, SECRET);
+    }
+    assert_eq!(reported(harness, "quote"), json!([SECRET, SECRET]));
+    purges::bury(harness, &mut bob);
+
+    delete_ada(harness, json!({"erase": true}));
+    purges::assert_purged_after(harness, TIME_MS);
+}
