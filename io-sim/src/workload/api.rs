@@ -61,6 +61,8 @@ const FLOODS: Ppm = 600_000;
 const FLOODS_ROOMS: Ppm = 60_000;
 /// The share of runs that delete a user at the end, and of those that try to during the faults.
 const DELETES: Ppm = 300_000;
+/// The share of the runs with a deletion whose reports have quotes.
+const QUOTES: Ppm = 400_000;
 /// The kind of the query for a user's data, and the chance that its edge crashes with one of its next requests.
 const ACCOUNT_QUERY: u8 = 22;
 const DELETER_CRASHES: Ppm = 500_000;
@@ -102,6 +104,7 @@ pub(crate) struct ApiClients {
     /// Each user's percentage of the tables, or zero.
     pub(crate) quota: u8,
     pub(crate) has_regions: bool,
+    quotes_reports: bool,
     /// An op, and where each history started after it, by room and epoch.
     firsts: (u64, BTreeMap<(String, u64), u64>),
     fewest_voters: usize,
@@ -183,6 +186,8 @@ impl ApiClients {
         setup.floods_keys = shape.keys < CALLS && random.chance(FLOODS) && !migrates;
         (setup.upgrades, setup.repeats_signals) = (migrates, !drawn.hears_once);
         (setup.deletes_at_end, setup.deletes_in_faults) = (random.chance(DELETES), random.chance(DELETES));
+        setup.quotes_reports = (setup.deletes_at_end || setup.deletes_in_faults)
+            && Random::new(seed, "quotes", 0).chance(QUOTES);
         setup.skew = drawn.clocks.is_none().then_some(Duration::from_millis(1));
         setup.kept = match shape.room_messages {
             _ if shape.room_age_s > 0 || drawn.keeping.is_some() => Some(0),
@@ -210,6 +215,7 @@ impl ApiClients {
             has_rules: false,
             inspected: BTreeMap::new(),
             gap: if random.chance(WITH_GAP) && drawn.frames.is_some() { Gap::Planned } else { Gap::None },
+            quotes_reports: setup.quotes_reports,
             binary: setup.typed,
             quota: 0,
             has_regions: random.chance(WITH_REGIONS),
@@ -226,6 +232,9 @@ impl ApiClients {
             edge.set_quotas(
                 TENANTS.map(|tenant| (tenant, Quotas { tenant_percent: 0, user_percent: self.quota })),
             );
+        }
+        if self.quotes_reports {
+            edge.quote_in_reports(&TENANTS);
         }
         if self.has_regions {
             let peers = ["us", "ap", "sa", "af"].map(String::from);

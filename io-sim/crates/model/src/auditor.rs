@@ -297,6 +297,9 @@ impl Auditor {
         };
         let ranges: Vec<_> = sources.into_iter().map(|(shard, op)| [shard, floor(shard), op]).collect();
         self.shards.judge_some(&State::default(), &ranges, &|state| match call.method {
+            "history" if shard != self.shards.home("") => {
+                judge_with_copies(&self.shards, state, call, outcome, when)
+            }
             "subscribe" if call.members["since"].get("cluster").is_some() => {
                 positions::judge(setup, &self.losses, state, call, outcome)
             }
@@ -476,4 +479,22 @@ fn judge_signal(
         refusals
     });
     refusals.unwrap_or_else(|refusals| refusals).judge(outcome).map(drop)
+}
+
+/// Judges a page of a shard that has only copies of blocks. No reply has the op at which it has stored one.
+fn judge_with_copies(
+    shards: &Shards,
+    state: &State,
+    call: &Call,
+    outcome: &Result<Value, Value>,
+    when: When,
+) -> Verdict {
+    let judge = |state: &State| reads::judge(state, call, outcome, when);
+    let differs = |it: &&State| it.people.blocked_by(call.user()).ne(state.people.blocked_by(call.user()));
+    let mut others = shards.get(shards.home("")).since(0).filter(differs);
+    judge(state).or_else(|violation| {
+        others
+            .find_map(|it| judge(&State { people: it.people.clone(), ..state.clone() }).ok())
+            .ok_or(violation)
+    })
 }

@@ -242,6 +242,7 @@ impl Generator {
             value.into_iter().for_each(|value| call.members[name] = value);
         }
         self.adapt_to_regions(context, &mut call);
+        people::leave_to_script(context, &mut call);
         attachments::describe(context.state().rooms.get(room).map(|it| &**it), &mut call);
         let is_typed = context.is_typed();
         if let Some((name, value)) = foreign_member(method).filter(|_| !is_typed && self.percent(3)) {

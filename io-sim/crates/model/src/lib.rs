@@ -116,6 +116,9 @@ pub struct Setup {
     /// Even after the faults, an edge may reach no majority of the replicas directly.
     #[doc(hidden)]
     pub has_cut_edges: bool,
+    /// Reports quote their messages. Only the script after a deletion then makes reports.
+    #[doc(hidden)]
+    pub quotes_reports: bool,
     /// The driver has operations left.
     awaits_operations: bool,
     /// The driver reports what the shards execute.
@@ -137,6 +140,13 @@ pub struct Setup {
     /// The tenant's splits since its last fork.
     splits: Vec<Split>,
     lineage: forks::lineage::Lineage,
+}
+
+impl Setup {
+    /// Whether every op so far is of release 4, and every later op will be.
+    fn has_only_release_4(&self) -> bool {
+        !self.upgrades && self.release_3_through == 0
+    }
 }
 
 /// A reply, refusal or push that the model does not allow.

@@ -160,6 +160,8 @@ pub(crate) struct Room {
     pub(crate) thread_markers: BTreeMap<(String, u64), u64>,
     /// A write to it may have been executed before release 4.
     pub(crate) predates_release_4: bool,
+    /// The messages of a direct room whose author a member had blocked, with that member.
+    pub(crate) ignored: BTreeSet<(u64, String)>,
     /// By their ids.
     pub(crate) uploads: BTreeMap<String, Upload>,
     /// The least and the most entries that retention has removed.
@@ -281,11 +283,17 @@ impl Room {
         self.reactions.iter().filter(move |(message, _, by)| *message == seq && by == user).map(|it| &*it.1)
     }
 
+    /// The messages that may change a user's inbox.
+    pub(crate) fn noticed_by(&self, user: &str) -> impl DoubleEndedIterator<Item = &Entry> {
+        let messages = self.entries.iter().map(|entry| &**entry).filter(|it| it.kind == MESSAGE);
+        messages.filter(move |it| !self.ignored.iter().any(|(seq, by)| *seq == it.seq && by == user))
+    }
+
     /// The messages of others after a user's marker that are not erased, whether or not they are retained.
     pub(crate) fn messages_after_marker(&self, user: &str) -> u64 {
-        let later = self.entries.iter().skip(self.standing(user).marker as usize);
-        later.filter(|it| it.kind == MESSAGE && it.author != user && !self.erased.contains(&it.seq)).count()
-            as u64
+        let marker = self.standing(user).marker;
+        let later = self.noticed_by(user).filter(|it| it.seq > marker);
+        later.filter(|it| it.author != user && !self.erased.contains(&it.seq)).count() as u64
     }
 
     /// The least and the most that may be shown as a member's unread count.

@@ -100,7 +100,7 @@ fn signature<'a>(action: &Action<'a>) -> Option<Signature<'a>> {
         Action::Entry(_, Change::RemoveFile(_)) => in_room("attachment_remove"),
         Action::Entry(_, Change::React { .. }) => in_room("react"),
         Action::Entry(_, Change::Handshake { .. }) => in_room("handshake"),
-        Action::Entry(_, Change::Report) => with_target("report", ""),
+        Action::Entry(_, Change::Report | Change::QuotingReport(_)) => with_target("report", ""),
         Action::Delete(..) => in_room("room_delete"),
         Action::Read(..) | Action::Person(_, PersonChange::ReadThread { .. }) => in_room("read"),
         Action::Revoke(..) => with_target("revoke", ""),
@@ -132,7 +132,7 @@ fn identify(workloads: &[Workload], action: &Action<'_>, at: usize) -> Option<Wr
     let ticket = workloads.get(workload)?.identify(signature(action)?, &|given| has_key(action, given))?;
 
     let reported_epoch = match action {
-        Action::Entry(entry, Change::Report) => {
+        Action::Entry(entry, Change::Report | Change::QuotingReport(_)) => {
             Some(serde_json::from_slice::<Value>(entry.body).expect("a report is JSON")["epoch"].take())
         }
         _ => None,

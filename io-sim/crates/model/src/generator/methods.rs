@@ -57,6 +57,7 @@ pub(super) fn factor(context: Context<'_>, room: &str, method: &str) -> u64 {
         "revoke" if context.setup.has_full_revocations => 0,
         "revoke" if context.login.is_admin() => 60,
         // One that succeeds is planned apart.
+        "report" if context.setup.quotes_reports => 0,
         "user_delete" if context.login.is_admin() => 0,
         "user_export" if context.login.is_admin() && context.auditor.export.is_some() => 600,
         "user_export" if context.login.is_admin() => 100,

@@ -55,6 +55,9 @@ impl Writer<'_> {
 
     /// Adds a call of a user in the room.
     fn user(&mut self, user: &str, method: &'static str, fields: Value) {
+        if method == "report" && self.setup.quotes_reports {
+            return;
+        }
         self.backend(method, fields);
         self.calls.last_mut().expect("it was just added").acting = Some(user.into());
     }

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::methods::UNKNOWN_DIRECT;
 use super::{Context, FIELD_MARK, Generator};
 use crate::call::Call;
 use crate::state::{Role, Room};
@@ -19,7 +20,10 @@ impl Generator {
         match (call.method, name) {
             ("user_export", "user") => Some(export.map_or_else(|| self.user(), |it| it.user.clone()).into()),
             ("user_export", "after") => export.map(|it| json!(it.cursor)),
-            ("user_deletion", "after") => None,
+            ("user_deletion", "after" | "rooms_after") | (_, "keep_settings" | "appoint_owners") => None,
+            (_, "skip_blocked") => {
+                (context.setup.has_only_release_4() && self.percent(25)).then(|| self.percent(85).into())
+            }
             // A route has the user in its path.
             ("user_set", "user") if !context.is_stateless() && self.percent(50) => None,
             ("user_set", "user") if !call.is_admin() && self.percent(70) => Some(call.user().into()),
@@ -53,5 +57,22 @@ impl Generator {
             }
             _ => self.of_entries(context, room, call, name),
         }
+    }
+}
+
+/// Redirects the calls that only the script after a deletion can judge. A departure from a group lets `direct_open` span
+/// shards, and the op from which a block applies to a group is not known in an upgrade.
+pub(super) fn leave_to_script(context: Context<'_>, call: &mut Call) {
+    let state = context.state();
+    let is_group = state.direct_ids.iter().any(|((users, _), id)| id == call.room() && users.len() > 2);
+    let is_left = match call.method {
+        "member_remove" => is_group && !call.is_admin() && call.text("user") == call.user(),
+        "publish" if is_group && !context.setup.has_only_release_4() => {
+            state.people.block_pairs().any(|(_, user)| user == call.user())
+        }
+        _ => false,
+    };
+    if is_left {
+        call.members["room"] = UNKNOWN_DIRECT.into();
     }
 }

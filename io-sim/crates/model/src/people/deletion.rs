@@ -2,6 +2,8 @@
 //!
 //! Invariant: only that backend calls meanwhile, so every other change since the last round is the deletion's.
 
+mod effects;
+mod epilogue;
 mod forks;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -9,12 +11,13 @@ use std::rc::Rc;
 
 use serde_json::{Value, json};
 
+use self::epilogue::Epilogue;
 use self::forks::AcrossFork;
 use super::export;
 use crate::call::{Answer, Call, Token, When};
 use crate::json::{self, Members as _};
 use crate::refusals::Refusals;
-use crate::state::{ERASURE, MEMBER, REACTION, Role, Room, SECOND, State};
+use crate::state::{ERASURE, MEMBER, REACTION, Role, Room, SECOND, SETTINGS, State};
 use crate::writes;
 use crate::{Setup, Verdict, reads, require};
 
@@ -24,6 +27,10 @@ const POLL: u64 = SECOND / 4;
 pub(crate) struct Deletion {
     user: String,
     erases: bool,
+    keeps_settings: bool,
+    /// The new owner of each room that gets one.
+    appointed: BTreeMap<String, String>,
+    epilogue: Epilogue,
     before: State,
     /// It lacks the deletion's own entries, and the retention that they cause.
     after: State,
@@ -81,7 +88,7 @@ fn checks(state: &State, user: &str) -> Vec<Call> {
     calls
 }
 
-fn without(mut state: State, user: &str, erases: bool) -> State {
+fn without(mut state: State, user: &str, erases: bool, keeps_settings: bool) -> State {
     let people = state.people_mut();
     people.profiles.remove(user);
     people.devices.remove_all(user);
@@ -92,7 +99,9 @@ fn without(mut state: State, user: &str, erases: bool) -> State {
             room.standing_mut(user).role = Role::None;
         }
         if erases && !room.settings.is_immutable {
-            for seq in room.texts_of(user).map(|entry| entry.seq).collect::<Vec<_>>() {
+            let spares = keeps_settings && (room.kind == "open" || room.members().next().is_some());
+            let erased = room.texts_of(user).filter(|entry| !spares || entry.kind != SETTINGS);
+            for seq in erased.map(|entry| entry.seq).collect::<Vec<_>>() {
                 writes::erase(room, seq);
             }
         }
@@ -105,19 +114,29 @@ impl Deletion {
     pub(crate) fn plan(state: &State, order: Value, overlapping: Vec<Call>) -> Self {
         let user = order.text("user").to_owned();
         let erases = order["erase"] == true;
+        let keeps_settings = order["keep_settings"] == true;
+        let appointed = effects::appointments(state, &order);
         let mut script = VecDeque::from([
             call("user_delete", order.clone()),
             poll(&user),
             // A late retry starts nothing.
             call("user_delete", order),
-            call("user_deletion", json!({"user": user, "after": "api.b"})),
+            call("user_deletion", json!({"user": user, "after": "api.b", "rooms_after": "api.b"})),
         ]);
         script.extend(checks(state, &user));
 
-        let (before, after) = (state.clone(), without(state.clone(), &user, erases));
+        let before = state.clone();
+        let mut after = without(state.clone(), &user, erases, keeps_settings);
+        for (room, owner) in &appointed {
+            after.room_mut(room).standing_mut(owner).role = Role::Owner;
+        }
+
         Self {
             user,
             erases,
+            keeps_settings,
+            appointed,
+            epilogue: Epilogue::default(),
             before,
             after,
             script,
@@ -163,11 +182,14 @@ impl Deletion {
     }
 
     pub(crate) fn next_call(&self, now: u64) -> Option<&Call> {
-        self.script.front().filter(|_| self.due <= now && !self.awaits_comparison())
+        self.script
+            .front()
+            .or(self.epilogue.next_call())
+            .filter(|_| self.due <= now && !self.awaits_comparison())
     }
 
     pub(crate) fn is_judged(&self) -> bool {
-        self.script.is_empty()
+        self.script.is_empty() && self.epilogue.next_call().is_none()
     }
 
     pub(crate) fn has_revoked(&self, token: &Token) -> bool {
@@ -176,8 +198,19 @@ impl Deletion {
 
     /// Judges the answer to the next call.
     pub(crate) fn judge(&mut self, setup: &Setup, call: &Call, answer: &Answer, now: u64) -> Verdict {
-        self.script.pop_front();
-        self.judge_outcome(setup, call, &answer.outcome, now).map_err(|it| {
+        let verdict = if self.script.pop_front().is_some() {
+            let verdict = self.judge_outcome(setup, call, &answer.outcome, now);
+            if self.script.is_empty()
+                && self.is_exact(setup)
+                && let Some(time) = self.revoked
+            {
+                self.epilogue = Epilogue::plan(setup, &self.after, &self.user, time);
+            }
+            verdict
+        } else {
+            self.epilogue.judge(setup, &answer.outcome)
+        };
+        verdict.map_err(|it| {
             it.within(format_args!("in the deletion of {}, {call} and got {answer}", self.user))
         })
     }
@@ -205,6 +238,9 @@ impl Deletion {
             self.script.retain(|_| self.revoked.is_some());
             return Ok(());
         };
+        if self.is_exact(setup) {
+            self.check_effects(call, result)?;
+        }
         match call.method {
             "user_delete" => {
                 self.order.get_or_insert_with(|| result.clone());
@@ -316,6 +352,9 @@ impl Deletion {
         let room = &self.before.rooms[name];
         let (user, body) = (&*self.user, &item["body"]);
         let is_due = match item.number("kind") {
+            MEMBER if body["role"] == "owner" => {
+                self.appointed.get(name).is_some_and(|it| body["user"] == **it)
+            }
             MEMBER => room.standing(user).role.is_member() && *body == json!({"user": user, "role": "none"}),
             ERASURE => self.erases && room.texts_of(user).any(|entry| entry.seq == body.number("erased")),
             _ => false,

@@ -59,6 +59,9 @@ impl Export {
             in_round(item.text("room"), &|state| check_room(state, user, item))?;
             export.items.insert(Item::Room(item.text("room").into()));
         }
+        for item in json::items(&page["inbox"]) {
+            in_round(item.text("room"), &|state| check_settings(state, user, item))?;
+        }
         for blocked in json::names(&page["blocks"]) {
             in_round("", &|state| {
                 require!(state.people.has_blocked(user, blocked), "{blocked} is not blocked");
@@ -108,6 +111,12 @@ pub(super) fn check_room(state: &State, user: &str, item: &Value) -> Verdict {
     require!(standing.role != Role::None, "the user has no role in {}", item["room"]);
     item.has("role", standing.role.name())?;
     item.has("read", standing.role.is_member().then_some(standing.marker))
+}
+
+fn check_settings(state: &State, user: &str, item: &Value) -> Verdict {
+    let standing = state.rooms.get(item.text("room")).map(|room| room.standing(user)).unwrap_or_default();
+    item.has("hidden", standing.hidden.map(|_| true))?;
+    item.has("silenced", standing.is_silenced.then_some(true))
 }
 
 pub(super) fn check_text(state: &State, user: &str, item: &Value) -> Verdict {

@@ -4,6 +4,7 @@ pub(crate) mod deletion;
 pub(crate) mod export;
 pub(crate) mod reports;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -69,6 +70,21 @@ impl People {
 
     pub(crate) fn stops_in(&self, room: &Room, call: &Call) -> bool {
         room.partner(call.user()).is_some_and(|partner| self.stops(partner, call))
+    }
+
+    /// The members in whose inboxes a new message changes nothing.
+    pub(crate) fn ignoring(&self, room: &Room, call: &Call) -> Vec<String> {
+        let members = room.members().map(|(user, _)| user);
+        members.filter(|user| room.kind == "direct" && self.stops(user, call)).cloned().collect()
+    }
+
+    /// A room without the reactions of the users whom a reader has blocked.
+    pub(crate) fn as_seen_by<'a>(&self, reader: &str, room: &'a Room) -> Cow<'a, Room> {
+        let mut seen = Cow::Borrowed(room);
+        for reaction in room.reactions.iter().filter(|(.., user)| self.has_blocked(reader, user)) {
+            seen.to_mut().reactions.remove(reaction);
+        }
+        seen
     }
 
     pub(crate) fn set_block(&mut self, call: &Call) {

@@ -6,7 +6,7 @@ use super::check_standing;
 use super::history::check_current;
 use crate::call::{Call, When};
 use crate::json::{self, Members as _};
-use crate::state::{MESSAGE, Room, State};
+use crate::state::{Room, State};
 use crate::{Verdict, attention, require};
 
 /// Checks a room's head with one user's role, mute, marker, counts and inbox settings.
@@ -34,7 +34,7 @@ fn check_mentions(item: &Value, (least, most): (u64, u64)) -> Verdict {
 
 /// The time by which a room is listed. That of a room's creation is not known.
 fn time(room: &Room, user: &str) -> Option<u64> {
-    let last = room.entries.iter().rfind(|entry| entry.kind == MESSAGE).and_then(|entry| entry.time);
+    let last = room.noticed_by(user).next_back().and_then(|entry| entry.time);
     last.max(room.standing(user).joined)
 }
 
@@ -89,12 +89,14 @@ fn check_room(room: &Room, user: &str, item: &Value, when: When) -> Verdict {
     item.has("kind", &*room.kind)?;
     item.has("encrypted", room.is_encrypted.then_some(true))?;
     item.has("title", room.shown_title())?;
+    item.has("meta", (!room.withholds_text()).then(|| room.settings.meta.clone()))?;
+    item.has("deleted_users", Value::Null)?;
     item.has_known("time", time(room, user))?;
     let users: Vec<&str> = room.members().map(|(name, _)| name.as_str()).collect();
     item.has("users", (room.kind == "direct").then_some(users))?;
     check_own_state(room, user, item, when)?;
-    let mut intact = room.entries.iter().filter(|entry| !room.erased.contains(&entry.seq));
-    match intact.rfind(|entry| entry.kind == MESSAGE && entry.seq > room.removed.0) {
+    let mut intact = room.noticed_by(user).filter(|entry| !room.erased.contains(&entry.seq));
+    match intact.rfind(|entry| entry.seq > room.removed.0) {
         _ if room.withholds_text() => item.has("last", Value::Null),
         Some(last) if item["last"].is_null() && (last.seq <= room.removed.1 || room.was_vacant) => Ok(()),
         Some(last) => check_current(room, last, &item["last"]),

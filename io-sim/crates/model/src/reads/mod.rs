@@ -39,7 +39,7 @@ pub(crate) fn judge(state: &State, call: &Call, outcome: &Result<Value, Value>, 
     };
     let receipt = call.number("seq").unwrap_or(room.head());
     match call.method {
-        "history" => return history::judge(room, call, outcome),
+        "history" => return history::judge(&state.people.as_seen_by(call.user(), room), call, outcome),
         "reactions" => return reactions::judge(room, &state.people, call, outcome),
         "download" => return attachments::judge_download(room, call, outcome),
         "export" => return global::judge_export(room, has_ended, call, outcome),
@@ -79,6 +79,7 @@ fn check_info(room: &Room, call: &Call, result: &Value, when: When) -> Verdict {
     result.has("kind", &*room.kind)?;
     result.has("title", room.shown_title())?;
     result.has("meta", (!room.withholds_text()).then(|| settings.meta.clone()))?;
+    result.has("deleted_users", Value::Null)?;
     result.has("slow_mode", settings.slow_mode)?;
     result.has("retain_bytes", settings.retain_bytes)?;
     result.has("retain_until_read", settings.retain_until_read)?;

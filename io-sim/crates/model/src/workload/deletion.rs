@@ -44,7 +44,7 @@ impl Workload {
 
     pub(super) fn begin_deletion(&mut self, now: u64) {
         let state = self.auditor.shards.latest();
-        let order = self.generator.deletion(state, now / MILLISECOND);
+        let order = self.generator.deletion(&self.setup, state, now / MILLISECOND);
         if self.has_doubt_about(order.text("user")) {
             // Another user may be chosen next time.
             return self.begin_calls(now);

@@ -36,7 +36,7 @@ pub(super) fn check_publish(room: &Room, call: &Call, when: When, refusals: &mut
     }
 }
 
-pub(super) fn publish(room: &mut Room, call: &Call, seq: u64, time: u64) -> Option<Content> {
+pub(super) fn publish(room: &mut Room, people: &People, call: &Call, seq: u64, time: u64) -> Option<Content> {
     attachments::attach(room, call, seq);
     room.room_mentions.extend(call.is_set("mention_room").then_some(seq));
     let standing = room.standing(call.user());
@@ -47,7 +47,10 @@ pub(super) fn publish(room: &mut Room, call: &Call, seq: u64, time: u64) -> Opti
     if follows {
         (standing.marker, standing.has_read) = (seq, true);
     }
-    for standing in room.users.values_mut() {
+
+    let ignoring = people.ignoring(room, call);
+    room.ignored.extend(ignoring.iter().map(|user| (seq, user.clone())));
+    for (_, standing) in room.users.iter_mut().filter(|(user, _)| !ignoring.contains(user)) {
         standing.hidden.take_if(|hidden| *hidden == Hidden::UntilMessage);
     }
     Some((MESSAGE, call.number("parent").unwrap_or(0), call.members["body"].clone()))

@@ -295,7 +295,7 @@ fn add_entry(room: &mut Room, write: Write<'_>, result: &Value) -> Verdict {
         messages::mention(room, &write.tenant.people, call, call.number("seq").unwrap_or(seq));
     }
     let content = match call.method {
-        "publish" => messages::publish(room, call, seq, time),
+        "publish" => messages::publish(room, &write.tenant.people, call, seq, time),
         "edit" => messages::edit(call),
         "attachment_remove" => Some((EDIT, call.members.number("seq"), attachments::remove(room, call))),
         "handshake" => Some((HANDSHAKE, 0, encryption::handshake_body(call))),

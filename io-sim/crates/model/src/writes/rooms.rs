@@ -19,7 +19,8 @@ pub(super) fn refusals_of_creation(state: &State, people: &People, call: &Call) 
     refusals.when(state.rooms.contains_key(call.room()), "room_exists");
     refusals.when(call.gives("regions") && call.is_set("retain_until_read"), "region_invalid");
     refusals.when(asks_for_retention(call) && call.is_set("immutable"), "room_immutable");
-    refusals.when(listed(call).any(|(user, role)| role.is_member() && people.stops(user, call)), "blocked");
+    let has_blocker = listed(call).any(|(user, role)| role.is_member() && people.stops(user, call));
+    refusals.when(has_blocker && !call.is_set("skip_blocked"), "blocked");
     refusals
 }
 
@@ -51,7 +52,12 @@ pub(super) fn open(state: &mut State, call: &Call, result: &Value) -> Verdict {
 }
 
 pub(super) fn create(state: &mut State, setup: &Setup, call: &Call, result: &Value) -> Verdict {
-    let roles = listed(call).chain((!call.is_admin()).then_some((call.user(), Role::Owner))).collect();
+    let is_skipped =
+        |user, role: Role| call.is_set("skip_blocked") && role.is_member() && state.people.stops(user, call);
+    let roles = listed(call)
+        .filter(|(user, role)| !is_skipped(*user, *role))
+        .chain((!call.is_admin()).then_some((call.user(), Role::Owner)))
+        .collect();
     let kind = call.members["kind"].as_str().unwrap_or("private");
     result.has("room", call.room())?;
     add(state, call, (kind, roles), Regions::of_creation(setup, call), result)
@@ -94,6 +100,12 @@ fn add(
     }
     body["kind"] = kind.into();
     body["members"] = roles.iter().map(|(user, role)| (*user, role.name())).collect();
+    if call.is_set("skip_blocked") && !call.is_admin() {
+        body["members"] = json!({call.user(): "owner"});
+        if let omitted @ 1.. = listed(call).filter(|(user, _)| *user != call.user()).count() {
+            body["members_omitted"] = omitted.into();
+        }
+    }
     append(&mut room, call, (SETTINGS, 0, body), result);
     let standing = |role| Standing { role, marker: 1, ..Standing::default() };
     room.users = roles.into_iter().map(|(user, role)| (user.into(), standing(role))).collect();

@@ -13,7 +13,7 @@ use crate::forks::Fork;
 use crate::json::Members as _;
 use crate::people::reports::REPORTS;
 use crate::shards::Shards;
-use crate::state::{Role, State};
+use crate::state::{Role, SETTINGS, State};
 use crate::{Verdict, require};
 
 #[derive(Debug, Default)]
@@ -61,6 +61,8 @@ impl Deletion {
         self.script.push_back(poll(&self.user));
         self.script.extend(checks(&self.before, &self.user));
 
+        // A repeated deletion appoints no owner.
+        self.written.extend(self.appointed.keys().cloned());
         for name in std::mem::take(&mut self.written) {
             self.rewind_room(&name, self.before.rooms[&name].settings.is_immutable);
         }
@@ -124,7 +126,8 @@ impl Deletion {
     /// Judges an entry of the user's export, if its room is rewound.
     pub(super) fn check_rewound_text(&self, item: &Value) -> Option<Verdict> {
         let may_be_immutable = self.across_fork.as_ref()?.rewound.get(item.text("room"))?;
-        Some(require_gone(item, self.erases && !may_be_immutable))
+        let may_be_spared = self.keeps_settings && item["event"].number("kind") == SETTINGS;
+        Some(require_gone(item, self.erases && !may_be_immutable && !may_be_spared))
     }
 
     pub(crate) fn note_witness(&mut self, witnessed: u64, head: u64) {
