@@ -133,6 +133,20 @@ type ExportPage struct {
 	Entries []ExportedEntry `json:"entries,omitempty"`
 	// Inbox has the user's settings, also for rooms that they have left.
 	Inbox []ExportedSettings `json:"inbox,omitempty"`
+	// Threads has the user's thread markers.
+	Threads []ExportedThreads `json:"threads,omitempty"`
+}
+
+// ExportedThreads are a user's markers in the threads of a room.
+type ExportedThreads struct {
+	Room    string           `json:"room"`
+	Markers []ExportedMarker `json:"markers"`
+}
+
+// ExportedMarker is a user's marker in a thread. Thread zero stands for all others of the room.
+type ExportedMarker struct {
+	Thread uint64 `json:"thread,string"`
+	Read   uint64 `json:"read,string"`
 }
 
 // ExportedSettings are a user's inbox settings for a room.

@@ -397,6 +397,7 @@ impl Deleter<'_> {
             AccountItem::Profile(_)
             | AccountItem::Kept(_)
             | AccountItem::Affected(..)
+            | AccountItem::Threads(..)
             | AccountItem::Inbox(..) => false,
         }
     }

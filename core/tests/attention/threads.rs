@@ -115,3 +115,15 @@ fn a_thread_whose_marker_has_made_space_stays_read_until_its_next_reply() {
     let page = in_team(harness, &mut bob, "history", query);
     assert_eq!(column_of(&page["messages"], "unread_replies"), json!([1, null]));
 }
+
+#[test]
+fn an_export_has_the_thread_markers() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    let root = publish(harness, &mut ada, json!({}));
+    let reply = publish(harness, &mut ada, json!({"parent": root}));
+    in_team(harness, &mut bob, "read", json!({"thread": root}));
+
+    let page = harness.user(0, "server").ok(harness, "user_export", json!({"user": "bob"}));
+    assert_eq!(page["threads"], json!([{"room": "team", "markers": [{"thread": root, "read": reply}]}]));
+}

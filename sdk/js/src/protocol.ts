@@ -417,6 +417,8 @@ export interface ExportPage {
   /** On the first page. */
   profile?: Profile;
   rooms: { room: string; role: Role; read?: U64 }[];
+  /** The user's thread markers. The thread "0" stands for all others of its room. */
+  threads?: { room: string; markers: { thread: U64; read: U64 }[] }[];
   /** The user's inbox settings, also for rooms that they have left. */
   inbox?: { room: string; hidden?: boolean; silenced?: boolean; notify?: "mentions" | "none" }[];
   blocks: string[];

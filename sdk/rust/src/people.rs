@@ -93,6 +93,8 @@ pub struct ExportPage {
     pub rooms: Vec<ExportedRoom>,
     /// Their inbox settings, also for rooms that they have left.
     pub inbox: Vec<ExportedSettings>,
+    /// Their thread markers.
+    pub threads: Vec<ExportedThreads>,
     /// Users whom they have blocked.
     pub blocks: Vec<String>,
     /// Entries that they wrote, except erased ones.
@@ -102,6 +104,28 @@ pub struct ExportPage {
     pub json: String,
     more: bool,
     cursor: Option<String>,
+}
+
+/// A user's markers in the threads of a room.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct ExportedThreads {
+    /// The room's name.
+    pub room: String,
+    /// The lowest is first.
+    pub markers: Vec<ExportedMarker>,
+}
+
+/// A user's marker in a thread.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct ExportedMarker {
+    /// The parent, or zero for all other threads.
+    #[serde(deserialize_with = "json::number")]
+    pub thread: u64,
+    /// The marker.
+    #[serde(deserialize_with = "json::number")]
+    pub read: u64,
 }
 
 /// An exported user's state in a room.

@@ -1290,6 +1290,29 @@ pub struct ExportPage {
     pub cursor: Option<String>,
     /// The rooms for which the user has inbox settings.
     pub inbox: Vec<ExportedSettings>,
+    /// The rooms in whose threads the user has markers.
+    pub threads: Vec<ExportedThreads>,
+}
+
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[cfg(test)]
+pub struct ExportedThreads {
+    pub room: String,
+    pub markers: Vec<ExportedMarker>,
+}
+
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[cfg(test)]
+pub struct ExportedMarker {
+    /// The parent, or 0 for all other threads.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
+    pub thread: u64,
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
+    pub read: u64,
 }
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]

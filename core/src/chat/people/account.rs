@@ -136,7 +136,7 @@ impl Walk<'_, '_> {
 
         for (id, member) in &rooms {
             // A room's items stay together, so that an export repeats none.
-            let fits = self.page.count + 1 < ITEMS_MAX && self.page.answer.remaining() >= ROOM_BYTES;
+            let fits = self.page.count + 2 < ITEMS_MAX && self.page.answer.remaining() >= ROOM_BYTES;
             if !fits || !self.hand_over(source, *id, member) || !self.membership(source, *id, member) {
                 return false;
             }
@@ -161,10 +161,22 @@ impl Walk<'_, '_> {
 
         personal.mentions.clear();
         let badge = personal.badge(&state);
-        (state.role == Role::None || self.put(&item))
+        self.thread_markers(source, id, room)
+            && (state.role == Role::None || self.put(&item))
             && (self.mode.is_none()
                 || badge == Badge::default()
                 || self.put(&AccountItem::Inbox(room, badge)))
+    }
+
+    /// Lists the user's markers in a room's threads, if the room's other items fit too.
+    fn thread_markers(&mut self, source: &mut Source<'_>, id: RoomId, room: &str) -> bool {
+        if self.mode.is_none() || !self.chat.may_have(id, tables::HAS_THREADS) {
+            return true;
+        }
+
+        let markers = self.chat.thread_markers(source, id, self.person.user).exported();
+        let fits = self.page.answer.remaining() >= ROOM_BYTES + room.len() + markers.len();
+        markers.is_empty() || (fits && self.put(&AccountItem::Threads(room, &markers)))
     }
 
     /// Lists a room that loses its last owner. Returns false if the user cannot leave it in this page.

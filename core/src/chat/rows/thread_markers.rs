@@ -13,17 +13,17 @@ use crate::store::rows::{Bytes, Source, pack, unpack};
 const VALUE_BYTES: usize = 220;
 
 #[derive(Clone, Copy)]
-pub(crate) struct ThreadMarker {
-    pub(crate) thread: u64,
-    pub(crate) seq: u64,
+struct ThreadMarker {
+    thread: u64,
+    seq: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct ThreadMarkers {
     /// The marker of the threads that are not listed. No listed marker is lower.
-    pub(crate) floor: u64,
+    floor: u64,
     /// By ascending `seq`.
-    pub(crate) listed: Vec<ThreadMarker>,
+    listed: Vec<ThreadMarker>,
 }
 
 impl ThreadMarkers {
@@ -44,6 +44,17 @@ impl ThreadMarkers {
             self.floor = self.listed.remove(0).seq;
         }
         true
+    }
+
+    /// The markers in the form of an export's item.
+    pub(crate) fn exported(&self) -> Vec<u8> {
+        let others = (self.floor > 0).then_some(ThreadMarker { thread: 0, seq: self.floor });
+        let mut bytes = Vec::new();
+        for marker in others.iter().chain(&self.listed) {
+            bytes.extend_from_slice(&marker.thread.to_le_bytes());
+            bytes.extend_from_slice(&marker.seq.to_le_bytes());
+        }
+        bytes
     }
 
     /// The floor, and for each marker its distances from the previous marker and from its parent.

@@ -156,6 +156,8 @@ pub(crate) enum AccountItem<'a> {
     },
     /// The user's inbox settings for a room.
     Inbox(&'a str, Badge),
+    /// The user's thread markers in a room, each as a parent u64 and a sequence u64. Parent 0 stands for all other threads.
+    Threads(&'a str, &'a [u8]),
 }
 
 impl<'a> AccountItem<'a> {
@@ -188,6 +190,9 @@ impl<'a> AccountItem<'a> {
                     badge.only_mentions.into(),
                 ]))
             }
+            Self::Threads(room, markers) => {
+                out.put_u8(60).and(out.put_short(room.as_bytes())).and(out.put_long(markers))
+            }
             Self::Texts(room) => out.put_u8(5).and(out.put_short(room.as_bytes())),
             Self::Kept(room) => out.put_u8(4).and(out.put_short(room.as_bytes())),
         }
@@ -205,6 +210,7 @@ impl<'a> AccountItem<'a> {
             3 => Self::Entry(Entry::decode(fields)?),
             4 => Self::Kept(fields.short_str()?),
             5 => Self::Texts(fields.short_str()?),
+            60 => Self::Threads(fields.short_str()?, fields.long()?),
             70 => Self::Affected(fields.short_str()?, RoomEffects(fields.u8()?)),
             71 => {
                 Self::NewOwner { room: fields.short_str()?, epoch: fields.u64()?, user: fields.short_str()? }

@@ -1257,6 +1257,22 @@ pub struct ExportPage {
     pub cursor: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "70")]
     pub inbox: ::prost::alloc::vec::Vec<ExportedSettings>,
+    #[prost(message, repeated, tag = "60")]
+    pub threads: ::prost::alloc::vec::Vec<ExportedThreads>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExportedThreads {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub markers: ::prost::alloc::vec::Vec<ExportedMarker>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportedMarker {
+    #[prost(uint64, tag = "1")]
+    pub thread: u64,
+    #[prost(uint64, tag = "2")]
+    pub read: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExportedSettings {
@@ -2046,7 +2062,9 @@ target!(Applied: op shard index);
 target!(Profile: user name avatar meta deleted);
 target!(ProfilePage: users more op shard);
 target!(BlockPage: users more op shard);
-target!(ExportPage: profile rooms blocks entries more cursor inbox);
+target!(ExportPage: profile rooms blocks entries more cursor inbox threads);
+target!(ExportedThreads: room markers);
+target!(ExportedMarker: thread read);
 target!(ExportedSettings: room hidden silenced notify);
 target!(ExportedRoom: room role read);
 target!(DeletionStatus: state erase percent rooms_left erased kept more op shard rooms more_rooms);

@@ -5,10 +5,10 @@
 use serde_json::Value;
 
 use crate::call::Call;
-use crate::json::Members as _;
+use crate::json::{self, Members as _};
 use crate::shards::Versions;
-use crate::state::{EDIT, Entry, MESSAGE, Room};
-use crate::{Verdict, require};
+use crate::state::{EDIT, Entry, MESSAGE, Room, State};
+use crate::{Verdict, Violation, require};
 
 impl Room {
     pub(crate) fn is_mentioned(&self, user: &str, seq: u64) -> bool {
@@ -122,4 +122,17 @@ pub(crate) fn check_push(versions: &Versions, epoch: u64, user: &str, push: &Val
         require!(fits, "`mentioned` has never had this value");
     }
     Ok(())
+}
+
+/// Checks the thread markers that an export has for one room.
+pub(crate) fn check_exported(state: &State, user: &str, item: &Value) -> Verdict {
+    let room = state.rooms.get(item.text("room")).filter(|room| room.standing(user).role.is_member());
+    let room = room.ok_or_else(|| Violation("only a member has thread markers".into()))?;
+
+    let markers = json::items(&item["markers"]);
+    require!(
+        markers.len() == room.thread_markers.keys().filter(|(of, _)| of == user).count(),
+        "a marker is missing"
+    );
+    markers.iter().try_for_each(|it| it.has("read", room.thread_marker(user, it.number("thread"))))
 }

@@ -837,6 +837,19 @@ type ExportPage struct {
 	Cursor  *string        `json:"cursor,omitzero"`
 	// The rooms for which the user has inbox settings.
 	Inbox []ExportedSettings `json:"inbox,omitzero"`
+	// The rooms in whose threads the user has markers.
+	Threads []ExportedThreads `json:"threads,omitzero"`
+}
+
+type ExportedThreads struct {
+	Room    string           `json:"room"`
+	Markers []ExportedMarker `json:"markers,omitzero"`
+}
+
+type ExportedMarker struct {
+	// The parent, or 0 for all other threads.
+	Thread uint64 `json:"thread,string"`
+	Read   uint64 `json:"read,string"`
 }
 
 type ExportedSettings struct {

@@ -906,6 +906,19 @@ export interface ExportPage {
   cursor?: string;
   /** The rooms for which the user has inbox settings. */
   inbox: ExportedSettings[];
+  /** The rooms in whose threads the user has markers. */
+  threads: ExportedThreads[];
+}
+
+export interface ExportedThreads {
+  room: string;
+  markers: ExportedMarker[];
+}
+
+export interface ExportedMarker {
+  /** The parent, or 0 for all other threads. */
+  thread: U64;
+  read: U64;
 }
 
 export interface ExportedSettings {

@@ -121,6 +121,9 @@ fn export<F: Fields + ?Sized>(
                 out.text("room", room);
                 badge(out, settings);
             }),
+            ("threads", AccountItem::Threads(room, markers)) => {
+                out.object(ITEM, |out| super::attention::exported(out, room, markers));
+            }
             ("blocks", AccountItem::Block { user, .. }) => out.text(ITEM, user),
             ("entries", AccountItem::Entry(entry)) => {
                 out.object(ITEM, |out| change(out, shard, &ChangeItem::Entry(entry)))?;
@@ -130,7 +133,11 @@ fn export<F: Fields + ?Sized>(
         Ok(())
     };
     let has_settings = items.iter().any(|item| matches!(item, AccountItem::Inbox(..)));
-    let mut lists = ["rooms", "blocks", "entries"].into_iter().chain(has_settings.then_some("inbox"));
+    let has_threads = items.iter().any(|item| matches!(item, AccountItem::Threads(..)));
+    let mut lists = ["rooms", "blocks", "entries"]
+        .into_iter()
+        .chain(has_settings.then_some("inbox"))
+        .chain(has_threads.then_some("threads"));
     lists.try_for_each(|list| out.list(list, |out| items.iter().try_for_each(|item| write(out, list, item))))
 }
 

@@ -10,7 +10,7 @@ use crate::json::{self, Members as _};
 use crate::reads::check_entry;
 use crate::shards::{Floors, Shards};
 use crate::state::{Role, State};
-use crate::{Setup, Verdict, Violation, require};
+use crate::{Setup, Verdict, Violation, attention, require};
 
 /// The pages up to a cursor.
 #[derive(Clone, Debug, Default)]
@@ -61,6 +61,9 @@ impl Export {
         }
         for item in json::items(&page["inbox"]) {
             in_round(item.text("room"), &|state| check_settings(state, user, item))?;
+        }
+        for item in json::items(&page["threads"]) {
+            in_round(item.text("room"), &|state| attention::check_exported(state, user, item))?;
         }
         for blocked in json::names(&page["blocks"]) {
             in_round("", &|state| {
