@@ -186,8 +186,7 @@ impl ApiClients {
         setup.floods_keys = shape.keys < CALLS && random.chance(FLOODS) && !migrates;
         (setup.upgrades, setup.repeats_signals) = (migrates, !drawn.hears_once);
         (setup.deletes_at_end, setup.deletes_in_faults) = (random.chance(DELETES), random.chance(DELETES));
-        setup.quotes_reports = (setup.deletes_at_end || setup.deletes_in_faults)
-            && Random::new(seed, "quotes", 0).chance(QUOTES);
+        setup.quotes_reports = (setup.deletes_at_end || setup.deletes_in_faults) && random.chance(QUOTES);
         setup.skew = drawn.clocks.is_none().then_some(Duration::from_millis(1));
         setup.kept = match shape.room_messages {
             _ if shape.room_age_s > 0 || drawn.keeping.is_some() => Some(0),

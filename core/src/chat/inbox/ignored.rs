@@ -180,7 +180,7 @@ impl Chat {
             self.store_member(id, user, &member);
             self.announce_member(id, user, feed);
             self.change_personal(id, user, feed, &|it| {
-                it.hidden_below += u64::from(it.hidden_below == ordinal)
+                it.hidden_below += u64::from(it.hidden_below == ordinal);
             });
         }
     }

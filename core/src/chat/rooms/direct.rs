@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 
 use super::create::NewRoom;
 use crate::chat::ids::RoomId;
+use crate::chat::rows::Tag;
 use crate::chat::rows::packed::{Packed as _, packed};
-use crate::chat::rows::{Claim, Tag};
 use crate::chat::tables::{self, MemberRow};
 use crate::chat::{Chat, Turn};
 use crate::errors::ErrorCode;

@@ -11,7 +11,7 @@ const APPOINTS_OWNERS: u8 = 4;
     Clone, Copy, Debug, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
 )]
 #[repr(transparent)]
-pub(crate) struct DeletionMode(pub(crate) u8);
+pub struct DeletionMode(pub(crate) u8);
 
 impl DeletionMode {
     pub(crate) fn erasing(erases: bool) -> Self {
