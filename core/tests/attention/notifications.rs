@@ -5,6 +5,7 @@ use tigerchat_core::edge::{DeliveryOutcome, Webhook};
 use tigerchat_core::types::TenantId;
 
 use super::{in_team, publish};
+use crate::edge::shards;
 use crate::rooms::{harness, restart_from_checkpoint, team};
 use crate::support::gateway::Harness;
 use crate::support::users::column_of;
@@ -107,4 +108,21 @@ fn a_message_has_the_title_of_its_room_and_the_name_of_its_author() {
     let all = deliveries(harness);
     assert_eq!(column_of(&all, "room_title"), json!([title, title]));
     assert_eq!(column_of(&all, "author_name"), json!(["Ada L.", null]));
+}
+
+#[test]
+fn the_name_comes_from_the_first_shard_whose_outage_does_not_stop_the_webhook() {
+    let harness = &mut shards::harness(&[1, 2, 3]);
+    let mut ada = harness.user(0, "ada");
+    let room = shards::room(2, 0);
+    ada.ok(harness, "room_create", json!({"room": room}));
+    ada.ok(harness, "user_set", json!({"name": "Ada L."}));
+    add_webhook(harness);
+
+    ada.send(harness, &room, "x");
+    assert_eq!(column_of(&deliveries(harness), "author_name"), json!(["Ada L."]));
+
+    shards::stop(&mut harness.cluster);
+    ada.send(harness, &room, "x");
+    assert_eq!(column_of(&deliveries(harness), "author_name"), json!([null]));
 }

@@ -103,6 +103,19 @@ fn imported_messages_are_unread_unless_they_are_erased_or_ones_own() {
 }
 
 #[test]
+fn a_mention_of_the_room_and_unread_replies_count_in_other_regions() {
+    let all = &mut world::<2>();
+    let root = all[EU].ok("server", "publish", json!({"body": 0, "mention_room": true}))["seq"].take();
+    all[EU].ok("ada", "publish", json!({"body": 1, "parent": root}));
+    heal(all);
+
+    assert_eq!(all[US].info("bob")["mentions"], 1);
+    let page = all[US].ok("bob", "history", json!({"order": "merged", "replies": false, "limit": 1}));
+    assert_eq!(page["messages"][0]["mentioned"], true);
+    assert_eq!(page["messages"][0]["unread_replies"], 1);
+}
+
+#[test]
 fn a_deleted_users_erasures_and_departure_travel() {
     let all = &mut world::<2>();
     all[EU].send("bob", "mine");

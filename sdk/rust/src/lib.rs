@@ -63,8 +63,8 @@ pub use crate::params::{
 };
 pub use crate::pending::Pending;
 pub use crate::people::{
-    AffectedRoom, Blocks, Deletion, DeletionState, Export, ExportPage, ExportedEntry, ExportedRoom,
-    ExportedSettings, Profile,
+    AffectedRoom, Blocks, Deletion, DeletionState, Export, ExportPage, ExportedEntry, ExportedMarker,
+    ExportedRoom, ExportedSettings, ExportedThreads, Profile,
 };
 pub use crate::replies::{
     DeletedRoom, DirectRoom, Identity, Inbox, InboxRoom, Marker, Member, Members, OpenedRoom, Page, Presence,

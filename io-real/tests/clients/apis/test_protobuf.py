@@ -81,6 +81,7 @@ def test_every_method_and_push_has_the_fields_of_its_json(dev):
     ):
         assert ada.call(method, **room, **members).seq == seq
     assert bob.push("resync").name == "not_member"
+    ada.call("attention", **room, background=True)
     ada.call("unsubscribe", **room)
     assert ada.call("read", **room).seq == 9
     linearizable = {"consistency": "linearizable"}
