@@ -11,6 +11,7 @@ import (
 
 const (
 	attachmentsMax = 10
+	pixelsMax      = 65_535
 	unknownType    = "application/octet-stream"
 )
 
@@ -23,6 +24,11 @@ type Attachment struct {
 	Size int64  `json:"size"`
 	// SHA256 is the file's digest in hexadecimal.
 	SHA256 string `json:"sha256"`
+	// Width and Height are a picture's dimensions in pixels, or both zero.
+	Width  int `json:"width,omitzero"`
+	Height int `json:"height,omitzero"`
+	// Preview is a small version of the file, from an upload of its own. It may be nil.
+	Preview *Attachment `json:"preview,omitzero"`
 }
 
 // AttachmentsOf returns the well-formed ones among the first 10 attachments of any body.
@@ -35,18 +41,54 @@ func AttachmentsOf(body json.RawMessage) []Attachment {
 	}
 	var files []Attachment
 	for _, item := range items[:min(len(items), attachmentsMax)] {
-		var given params
-		file := Attachment{Type: unknownType, Size: -1}
-		json.Unmarshal(item, &given)
-		// A member that does not decode keeps its default.
-		for name, field := range (object{"id": &file.ID, "name": &file.Name, "type": &file.Type, "size": &file.Size, "sha256": &file.SHA256}) {
-			json.Unmarshal(given[name], field)
-		}
-		if isHex(file.ID, 48) && isHex(file.SHA256, 64) && file.Size >= 0 && file.Size < 1<<53 {
-			files = append(files, file)
+		if file := parseFile(item); file != nil {
+			var given params
+			json.Unmarshal(item, &given)
+			file.Preview = parseFile(given["preview"])
+			files = append(files, *file)
 		}
 	}
 	return files
+}
+
+// parseFile returns a well-formed file without its preview, or nil.
+func parseFile(item json.RawMessage) *Attachment {
+	var given params
+	json.Unmarshal(item, &given)
+
+	// A field that does not decode keeps its default.
+	file := Attachment{Type: unknownType, Size: -1}
+	fields := object{
+		"id": &file.ID, "name": &file.Name, "type": &file.Type, "size": &file.Size, "sha256": &file.SHA256,
+		"width": &file.Width, "height": &file.Height,
+	}
+	for name, field := range fields {
+		json.Unmarshal(given[name], field)
+	}
+
+	if !isHex(file.ID, 48) || !isHex(file.SHA256, 64) || file.Size < 0 || file.Size >= 1<<53 {
+		return nil
+	}
+	if min(file.Width, file.Height) < 1 || max(file.Width, file.Height) > pixelsMax {
+		file.Width, file.Height = 0, 0
+	}
+	return &file
+}
+
+// fitPreviews returns the files with the previews that fit into one message, and all of their ids.
+func fitPreviews(files []Attachment) (fitted []Attachment, ids []string) {
+	for _, file := range files {
+		ids = append(ids, file.ID)
+	}
+	for _, file := range files {
+		if file.Preview != nil && len(ids) < attachmentsMax {
+			ids = append(ids, file.Preview.ID)
+		} else {
+			file.Preview = nil
+		}
+		fitted = append(fitted, file)
+	}
+	return fitted, ids
 }
 
 // Attachments is [AttachmentsOf] the message's body.
@@ -63,13 +105,12 @@ func Attach(files ...Attachment) PublishOption {
 		if len(files) == 0 {
 			return
 		}
-		all, ids := files, []string{}
+		// The files of earlier options are taken as they are, so that the server refuses too many.
+		var earlier struct{ Attachments []Attachment }
 		if m.Attachments != nil {
-			all, ids = slices.Concat(AttachmentsOf([]byte(m.Body)), files), slices.Clone(*m.Attachments)
+			json.Unmarshal([]byte(m.Body), &earlier)
 		}
-		for _, file := range files {
-			ids = append(ids, file.ID)
-		}
+		all, ids := fitPreviews(slices.Concat(earlier.Attachments, files))
 		// After a failure the body stays, and newMessage refuses it.
 		body, _ := WithAttachments(json.RawMessage(m.Body), all...)
 		m.Body, m.Attachments = cmp.Or(string(body), m.Body), &ids
@@ -86,6 +127,7 @@ func WithAttachments(body any, files ...Attachment) (json.RawMessage, error) {
 	if encoded[0] == '"' {
 		members = object{"text": encoded}
 	}
+	files, _ = fitPreviews(files)
 	merged, err := merge(members, object{"attachments": files})
 	if err != nil {
 		return nil, errBodyTakesNoFiles()

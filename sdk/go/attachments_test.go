@@ -2,6 +2,7 @@ package tigerchat
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -40,10 +41,10 @@ func TestOnlyTheOptionNamesFiles(t *testing.T) {
 func (e *fakeEdge) withStore(method string, handler http.HandlerFunc) {
 	store := httptest.NewServer(handler)
 	e.t.Cleanup(store.Close)
-	e.reply(e.expect(method), fmt.Sprintf(`{"url":"%s/?secret","headers":[{"name":"x-signed","value":"yes"}]}`, store.URL))
+	e.reply(e.expect(method), fmt.Sprintf(`{"url":"%s/?secret","expires_at":"9999999999999","headers":[{"name":"x-signed","value":"yes"}]}`, store.URL))
 }
 
-func TestUploadIsRepeatedOnlyAfterATemporaryFailure(t *testing.T) {
+func TestUploadIsRepeatedUntilAFreshURLIsRefused(t *testing.T) {
 	e := newFakeEdge(t)
 	client, requests := e.connected(Config{}), make(chan string, 3)
 	done := background(func() (Attachment, error) { return client.Upload(e.ctx, "r", File{Content: strings.NewReader("abc")}) })
@@ -51,6 +52,7 @@ func TestUploadIsRepeatedOnlyAfterATemporaryFailure(t *testing.T) {
 		requests <- fmt.Sprint(r.ContentLength, r.Header["X-Signed"], r.Header["Authorization"], string(must(io.ReadAll(r.Body))))
 		w.WriteHeader([]int{503, 403, 200}[len(requests)-1])
 	})
+	e.withStore("upload", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(403) })
 	is(t, errorOf(done()), ErrTransferFailed)
 	equal(t, []any{len(requests), <-requests, <-requests}, []any{2, "3 [yes] []abc", "3 [yes] []abc"})
 }
@@ -75,4 +77,33 @@ func TestTransfersEndEarly(t *testing.T) {
 		}
 	})
 	is(t, errorOf(uploaded()), context.Canceled)
+}
+
+func TestAFileIsReadOnceUntilItsMessageIsErased(t *testing.T) {
+	e := newFakeEdge(t)
+	client := e.connected(Config{})
+	file := Attachment{ID: someFile.ID, Size: 3, SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte("abc")))}
+	download := func(served string) ([]byte, error) {
+		done := background(func() ([]byte, error) { return client.Download(e.ctx, "r", 1, file) })
+		e.withStore("download", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, served) })
+		return done()
+	}
+
+	clear(must(download("abc")))
+	equal(t, string(must(download("unread"))), "abc")
+	e.push(`"event":{"seq":"2","kind":2,"body":{"erased":"1"}}`)
+	is(t, errorOf(download("other")), ErrAttachmentMismatch)
+
+	must(download("abc"))
+	client.Close()
+	equal(t, len(client.files.files), 0)
+}
+
+func TestTheFileCacheDropsTheLeastRecentlyUsed(t *testing.T) {
+	var cache fileCache
+	content := make([]byte, cachedBytesMax/2)
+	for _, digest := range []string{"a", "b", "a", "c"} {
+		cache.put(cachedFile{sha256: digest, content: content})
+	}
+	equal(t, []any{len(cache.files), cache.files[0].sha256}, []any{2, "a"})
 }

@@ -55,6 +55,7 @@ type API struct {
 	// attemptsMax is zero if only the context limits the retries.
 	attemptsMax int
 	conditions  Conditions
+	files       *fileCache
 }
 
 // Call sends any method with parameters as on the wire, and decodes its result into result unless that is nil.

@@ -172,7 +172,7 @@ func New(ctx context.Context, config Config) (*Client, error) {
 		timelines:     map[*Timeline]bool{},
 		inboxes:       map[*InboxView]bool{},
 	}
-	c.API = API{transport: c}
+	c.API = API{transport: c, files: &fileCache{}}
 	c.ctx, c.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	c.outbox = newOutbox(c, stored)
 	if config.User != "" {
@@ -200,6 +200,7 @@ func Dial(ctx context.Context, config Config) (*Client, error) {
 // Close disconnects, and waits for the client's goroutines. Unacknowledged messages stay in the store: call
 // [Client.Flush] first to wait for them. The error is always nil.
 func (c *Client) Close() error {
+	c.files.close()
 	c.cancel(ErrClosed)
 	c.saver.Wait()
 	return nil

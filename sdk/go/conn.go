@@ -340,6 +340,7 @@ func (c *conn) onPush(push *push) error {
 		c.client.blocks.changed.notify()
 	default:
 		if push.Event != nil {
+			c.client.files.onEvent(push.Room, push.Event)
 			c.client.raiseFloor(push.Event.Commit)
 			c.client.epochs.learn(push.Room, push.Event.Epoch, push.Event.Seq)
 			if erased := push.Event.erasedSeq(); erased != 0 {

@@ -5,6 +5,7 @@ package tigerchat
 // Invariant: no request to a store has the chat token, and no error quotes a URL, whose signature grants access.
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -15,11 +16,14 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"time"
 )
 
 const (
-	transferAttemptsMax = 3
-	fileNameBytesMax    = 1024
+	// transferPausesMax limits the sum of the pauses between failed attempts.
+	transferPausesMax = time.Minute
+	putResponseMax    = 64 << 10
+	fileNameBytesMax  = 1024
 )
 
 // File is the input of [API.Upload].
@@ -59,6 +63,11 @@ func (a API) DownloadURL(ctx context.Context, room string, seq uint64, file Atta
 	return invoke[SignedURL](ctx, a, "download", object{"room": room, "attachment": file.ID, "seq": seq, "name": name})
 }
 
+// StreamURL is like [API.DownloadURL], for a player that needs the address for this long. The server limits the lifetime.
+func (a API) StreamURL(ctx context.Context, room string, seq uint64, file Attachment, lifetime time.Duration) (SignedURL, error) {
+	return invoke[SignedURL](ctx, a, "download", object{"room": room, "attachment": file.ID, "seq": seq, "lifetime": int64(lifetime.Seconds())})
+}
+
 // Upload stores a file for one room. Pass the result to [Attach] within 24 hours. Only ctx limits its time.
 func (a API) Upload(ctx context.Context, room string, file File) (Attachment, error) {
 	if file.Content == nil {
@@ -70,62 +79,137 @@ func (a API) Upload(ctx context.Context, room string, file File) (Attachment, er
 		return Attachment{}, fmt.Errorf("tigerchat: reading the file: %w", err)
 	}
 	stored := Attachment{Name: file.Name, Type: cmp.Or(file.Type, unknownType), Size: size, SHA256: hex.EncodeToString(hash.Sum(nil))}
-	target, err := a.UploadURL(ctx, room, stored)
-	if err != nil {
-		return Attachment{}, err
-	}
-	stored.ID = target.Attachment
+	sign := func() (SignedURL, error) { return a.UploadURL(ctx, room, stored) }
 	prepare := func(request *http.Request) {
-		for _, header := range target.Headers {
-			request.Header.Set(header.Name, header.Value)
-		}
 		// With a body, a length of zero would mean chunks.
 		if request.ContentLength = size; size > 0 {
 			content := io.NewSectionReader(file.Content, 0, size)
 			request.Body = io.NopCloser(&meter{ctx: ctx, reader: content, total: size, report: file.Progress})
 		}
 	}
-	if _, err := a.transfer(ctx, http.MethodPut, target.URL, prepare, 0); err != nil {
+	return a.put(ctx, stored, sign, prepare)
+}
+
+// put fills a new object, and returns file with that object's id.
+func (a API) put(ctx context.Context, file Attachment, sign func() (SignedURL, error), prepare func(*http.Request)) (Attachment, error) {
+	target, err := sign()
+	if err != nil {
 		return Attachment{}, err
 	}
-	return stored, nil
+	request := storeRequest{method: http.MethodPut, target: target, sign: sign, prepare: prepare, limit: putResponseMax}
+	if _, err := a.transfer(ctx, &request); err != nil {
+		return Attachment{}, err
+	}
+	file.ID = request.target.Attachment
+	return file, nil
 }
 
-// Download reads a file of the message seq, and checks its size and digest. It holds up to file.Size bytes in memory.
+// Forward has the store copy a file of the message seq, and its preview, for toRoom. The result is like that of
+// [API.Upload]. It needs [FeatureContent].
+func (a API) Forward(ctx context.Context, room string, seq uint64, file Attachment, toRoom string) (Attachment, error) {
+	if file.Preview != nil {
+		preview, err := a.Forward(ctx, room, seq, *file.Preview, toRoom)
+		if err != nil {
+			return Attachment{}, err
+		}
+		file.Preview = &preview
+	}
+	fields := object{"room": toRoom, "from_room": room, "from_seq": seq, "attachment": file.ID}
+	return a.put(ctx, file, func() (SignedURL, error) { return invoke[SignedURL](ctx, a, "forward", fields) }, nil)
+}
+
+// RemoveAttachment removes a file and its preview from one's own message, or as a moderator from anyone's. Readers get
+// an edit. It needs [FeatureContent].
+func (a API) RemoveAttachment(ctx context.Context, room string, seq uint64, id string) (Receipt, error) {
+	a.files.dropID(id)
+	return invoke[Receipt](ctx, a, "attachment_remove", object{"room": room, "seq": seq, "attachment": id})
+}
+
+// Download reads a file of the message seq, and checks its size and digest. It holds the whole file in memory. A
+// [Client] keeps the bytes, and the next time only asks the server whether the user may still read them.
 func (a API) Download(ctx context.Context, room string, seq uint64, file Attachment) ([]byte, error) {
-	source, err := a.DownloadURL(ctx, room, seq, Attachment{ID: file.ID})
+	sign := func() (SignedURL, error) { return a.DownloadURL(ctx, room, seq, Attachment{ID: file.ID}) }
+	source, err := sign()
+	if refusal, ok := errors.AsType[*Error](err); ok && !refusal.Temporary {
+		a.files.dropID(file.ID)
+	}
 	if err != nil {
 		return nil, err
 	}
-	// One more byte shows that the object is longer.
-	content, err := a.transfer(ctx, http.MethodGet, source.URL, func(*http.Request) {}, file.Size+1)
-	if err != nil {
-		return nil, err
+
+	content := a.files.get(file)
+	if content == nil {
+		// One more byte shows that the object is longer.
+		content, err = a.transfer(ctx, &storeRequest{method: http.MethodGet, target: source, sign: sign, limit: file.Size + 1})
+		if err != nil {
+			return nil, err
+		}
+		if digest := sha256.Sum256(content); int64(len(content)) != file.Size || hex.EncodeToString(digest[:]) != file.SHA256 {
+			return nil, ErrAttachmentMismatch
+		}
 	}
-	if digest := sha256.Sum256(content); int64(len(content)) != file.Size || hex.EncodeToString(digest[:]) != file.SHA256 {
-		return nil, ErrAttachmentMismatch
-	}
-	return content, nil
+	return a.files.put(cachedFile{room: room, seq: seq, id: file.ID, sha256: file.SHA256, content: content}), nil
 }
 
-// transfer returns up to limit bytes of the response. It repeats the request after a temporary failure.
-func (a API) transfer(ctx context.Context, method, address string, prepare func(*http.Request), limit int64) ([]byte, error) {
+// storeRequest is a request to a signed URL.
+type storeRequest struct {
+	method string
+	target SignedURL
+	// sign replaces a target that has expired.
+	sign func() (SignedURL, error)
+	// prepare adds the body. It may be nil.
+	prepare func(*http.Request)
+	// limit is the most bytes to read of the response.
+	limit int64
+}
+
+func (r *storeRequest) complete(request *http.Request) {
+	for _, header := range r.target.Headers {
+		request.Header.Set(header.Name, header.Value)
+	}
+	if r.prepare != nil {
+		r.prepare(request)
+	}
+}
+
+// transfer returns the response's bytes. It repeats the request after a temporary failure.
+func (a API) transfer(ctx context.Context, request *storeRequest) ([]byte, error) {
 	var pauses backoff
-	for attempt := 1; ; attempt++ {
-		status, content, err := exchange(ctx, a.transport.httpClient(), method, address, prepare, limit)
+	var paused time.Duration
+	isFresh := true
+	for {
+		status, content, err := exchange(ctx, a.transport.httpClient(), request.method, request.target.URL, request.complete, request.limit)
+		// S3 sends its status before it has copied, and reports a later failure in the body.
+		if request.method == http.MethodPut && status == http.StatusOK && bytes.Contains(content, []byte("<Error>")) {
+			status = http.StatusInternalServerError
+		}
+
+		// The store's refusal shows an expiry even if this clock is wrong.
+		hasExpired := status == http.StatusForbidden && !isFresh
+		isTemporary := err != nil || status == http.StatusRequestTimeout || status == http.StatusTooManyRequests || status/100 == 5
 		switch {
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
 		case err == nil && status/100 == 2:
 			return content, nil
-		case attempt < transferAttemptsMax && (err != nil || status == http.StatusTooManyRequests || status/100 == 5):
-			if err := sleep(ctx, pauses.next()); err != nil {
+		case hasExpired:
+		case isTemporary && paused < transferPausesMax:
+			pause := pauses.next()
+			paused += pause
+			if err := sleep(ctx, pause); err != nil {
 				return nil, err
 			}
 		case err != nil:
 			return nil, fmt.Errorf("%w: %w", ErrTransferFailed, err)
 		default:
 			return nil, fmt.Errorf("%w: the store answered with status %d", ErrTransferFailed, status)
+		}
+
+		// Each URL of an upload counts against the quota, so a valid one is used again.
+		if isFresh = hasExpired || int64(request.target.ExpiresAt) <= time.Now().UnixMilli(); isFresh {
+			if request.target, err = request.sign(); err != nil {
+				return nil, err
+			}
 		}
 	}
 }

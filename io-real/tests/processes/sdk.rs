@@ -289,6 +289,33 @@ fn a_file_is_described_checked_kept_by_an_edit_and_gone_after_erasure() {
 }
 
 #[test]
+fn a_forwarded_picture_outlives_its_removed_original_and_is_read_once() {
+    let folder = Folder::new("sdk-forward");
+    let dev = Dev::start(&folder.0);
+    block_on(async {
+        let ada = connect(&dev, "ada").await?;
+        let with = |file: &Attachment| PublishOptions::default().attachments(std::slice::from_ref(file));
+        let mut file = ada.upload("general", NewFile::new("", "", "original")).await?;
+        file.preview = Some(ada.upload("general", NewFile::new("", "", "small")).await?.into());
+        let first = ada.publish_with("general", "look", with(&file)).await?.seq;
+
+        let mut copy = ada.forward("general", first, &file, "general").await?;
+        let second = ada.publish_with("general", "again", with(&copy)).await?.seq;
+        ada.attachment_remove("general", first, &file.id).await?;
+        assert_eq!(ada.download("general", second, &copy).await?, b"original");
+        assert_eq!(ada.download("general", second, &copy.preview.take().unwrap()).await?, b"small");
+        let gone = ada.download("general", first, &file).await;
+        assert_eq!(gone.unwrap_err().code(), Some(ErrorCode::AttachmentUnknown));
+
+        // The store never gets this object, so only the cache has its bytes.
+        copy.id = ada.forward_url("general", second, &copy.id, "general").await?.attachment;
+        let third = ada.publish_with("general", "once more", with(&copy)).await?.seq;
+        assert_eq!(ada.download("general", third, &copy).await?, b"original");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_refused_upload_has_the_limit() {
     let folder = Folder::new("sdk-limit");
     let dev = Dev::start(&folder.0);

@@ -4,6 +4,8 @@ import type {
   ProfileChange, ReadOptions, Result, RoomUpdate, U64Like,
 } from "./protocol.js";
 
+export const ATTACHMENTS_MAX = 10;
+
 export interface CallOptions {
   /** Stops waiting. The command may still be executed. */
   signal?: AbortSignal;
@@ -26,7 +28,14 @@ export function only({ epoch, expect_seq }: Conditions = {}): Conditions {
 export function content(body: unknown, attachments?: readonly Attachment[]): { body: unknown; attachments?: string[] } {
   if (!attachments?.length) return { body };
   const members = (typeof body !== "object" || Array.isArray(body) ? { text: body } : body) as object;
-  return { body: { ...members, attachments }, attachments: attachments.map(({ id }) => id) };
+  // A preview counts as a file, so only those that fit are kept.
+  const ids = attachments.map(({ id }) => id);
+  const described = attachments.map(({ preview, ...file }) => {
+    if (!preview || ids.length >= ATTACHMENTS_MAX) return file;
+    ids.push(preview.id);
+    return { ...file, preview };
+  });
+  return { body: { ...members, attachments: described }, attachments: ids };
 }
 
 /** The methods that a WebSocket client and a backend have in common. */
@@ -51,6 +60,11 @@ export abstract class Api {
 
   unreact(room: string, seq: U64Like, emoji: string, conditions?: Conditions): Promise<Committed> {
     return this.write("react", { room, seq, emoji, remove: true, ...only(conditions) });
+  }
+
+  /** One page of the reactions to a message, with their users. It needs the feature "content". */
+  reactions(room: string, seq: U64Like, options?: Omit<Params<"reactions">, "room" | "seq">): Promise<Result<"reactions">> {
+    return this.call("reactions", { ...options, room, seq });
   }
 
   /** Erases one's own message, or as a moderator anyone's. With "erase_entries", also an edit, a reaction or another change. */

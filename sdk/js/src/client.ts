@@ -149,6 +149,11 @@ export class Client extends Api {
     return this.#connection.features;
   }
 
+  /** @internal For `tigerchat/attachments`. */
+  get connection(): Connection {
+    return this.#connection;
+  }
+
   /** @internal For `tigerchat/search`. */
   get login(): Login | undefined {
     return this.#connection.login;

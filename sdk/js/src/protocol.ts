@@ -327,6 +327,11 @@ export interface Attachment {
   sha256: string;
   /** In an encrypted room, the file's encryption key. */
   key?: string;
+  /** A picture's dimensions in pixels. It has both or neither. */
+  width?: number;
+  height?: number;
+  /** A small version of it, which is a file of its own. */
+  preview?: Attachment;
 }
 
 export interface SendOptions extends Mentions {
@@ -526,7 +531,7 @@ interface HandWrittenMethods {
     InRoom & { size: U64Like; sha256: string; content_type?: string; epoch?: U64Like },
     Applied & SignedUrl & { attachment: string; headers?: { name: string; value: string }[] },
   ];
-  download: [InRoom & ReadOptions & { attachment: string; seq?: U64Like; name?: string; epoch?: U64Like }, Op & SignedUrl];
+  download: [InRoom & ReadOptions & { attachment: string; seq?: U64Like; name?: string; epoch?: U64Like; lifetime?: number }, Op & SignedUrl];
 }
 
 /** The parameters and the result of each method. */

@@ -7,9 +7,10 @@ import { createServer } from "node:http";
 import { buffer } from "node:stream/consumers";
 import { after, test } from "node:test";
 import { Client } from "tigerchat";
-import { attachmentsOf, download, downloadUrl, upload, withAttachments } from "tigerchat/attachments";
+import { attachmentsOf, download, downloadUrl, forward, removeAttachment, upload, withAttachments } from "tigerchat/attachments";
 import { search } from "tigerchat/search";
 import { Admin } from "tigerchat/server";
+import { cacheOf } from "../dist/attachments/cache.js";
 import { startDev } from "./dev-server.js";
 import { SERVER_TIME, settle, setUp, watch } from "./fake-edge.js";
 import { startSearchMock } from "./search-mock.js";
@@ -108,6 +109,88 @@ test("a transfer can be cancelled, and a download stops after the declared size"
   for (const transfer of [(options) => upload(client, "r", randomBytes(9), options), (options) => download(client, "r", FILE, options)]) {
     controller = new AbortController();
     await assert.rejects(transfer({ signal: controller.signal }), { name: "AbortError" });
+  }
+});
+
+test("a transfer outlasts an outage, and gets a fresh URL only when its own has expired", async (t) => {
+  t.mock.method(Math, "random", () => 0.001);
+  const statuses = [503, 503, 503, 503, 403, 200];
+  const client = await withStore(t, (request, response) => response.writeHead(statuses.shift() ?? 503).end());
+  const target = await client.call();
+  let signed = 0;
+  client.call = async () => ({ ...target, attachment: `id ${++signed}` });
+  assert.equal((await upload(client, "r", randomBytes(3))).id, "id 2");
+  await assert.rejects(download(client, "r", FILE, { retryMs: 5 }), { reason: "transfer_failed", message: /status 503$/ });
+});
+
+/** Sends a picture with a preview to a new room, and counts the files that are read afterwards. */
+async function sendPicture(t, room) {
+  const ada = connect(t, "demo:ada");
+  await ada.roomOpen(room);
+  const file = await upload(ada, room, new Blob(["original"]), { width: 8, height: 6, preview: new Blob(["small"]) });
+  const { seq } = await ada.publish(room, "look", { attachments: [file] });
+  const { mock } = t.mock.method(globalThis, "fetch");
+  return { ada, file, seq, reads: () => mock.calls.filter(({ arguments: [, { method }] }) => !method).length };
+}
+
+test("a forwarded picture is not transferred, and outlives its first message", async (t) => {
+  const { ada, file, seq, reads } = await sendPicture(t, "first");
+  const bob = connect(t, "demo:bob");
+  const copy = await forward(bob, { room: "first", seq }, file, "general");
+  await bob.publish("general", "see", { attachments: [copy] });
+  await ada.erase("first", seq);
+  assert.deepEqual([reads(), copy.width, copy.height], [0, 8, 6]);
+  assert.equal(await (await download(bob, "general", copy)).text(), "original");
+  assert.equal(await (await download(bob, "general", copy, { preview: true })).text(), "small");
+});
+
+test("a forward transfers the file if the server cannot copy", async (t) => {
+  const { ada, file, seq } = await sendPicture(t, "older");
+  const older = { call: (method, params) => ada.call(method === "forward" ? "unknown" : method, params) };
+  const copy = await forward(older, { room: "older", seq }, file, "general");
+  await ada.publish("general", "see", { attachments: [copy] });
+  assert.equal(await (await download(ada, "general", copy)).text(), "original");
+});
+
+test("a file is read once, and leaves the cache and open timelines when it is removed", async (t) => {
+  const { ada, file, seq, reads } = await sendPicture(t, "removal");
+  const bob = connect(t, "demo:bob");
+  const timeline = bob.timeline("removal");
+  const shows = (count) => new Promise((resolve) => t.after(timeline.watch(({ messages }) => messages[0]?.body.attachments.length === count && resolve())));
+  await shows(1);
+  for (let view = 0; view < 3; view++) await download(bob, "removal", file, { seq });
+  assert.equal(reads(), 1);
+
+  const copy = await forward(bob, { room: "removal", seq }, file, "general");
+  await bob.publish("general", "see", { attachments: [copy] });
+  await Promise.all([shows(0), removeAttachment(ada, "removal", seq, file.id)]);
+  await download(bob, "general", copy);
+  assert.equal(reads(), 2);
+  for (const preview of [false, true]) await assert.rejects(download(bob, "removal", file, { seq, preview }), { reason: "attachment_unknown" });
+});
+
+test("the cache is bounded, and ends with its client", async (t) => {
+  const { client } = setUp(t);
+  const cache = cacheOf(client);
+  const kept = () => ["a", "b", "c"].filter((sha256) => cache.get({ sha256, size: 25 << 20 }));
+  for (const sha256 of ["a", "b", "a", "c"]) cache.put(sha256, { size: 25 << 20 }, {});
+  assert.deepEqual(kept(), ["a", "c"]);
+  await client.close();
+  assert.deepEqual(kept(), []);
+});
+
+test("a message keeps the previews that fit among its ten files", () => {
+  const { attachments } = withAttachments("hi", Array(7).fill({ ...FILE, preview: FILE }));
+  assert.deepEqual([attachments.length, attachments.filter(({ preview }) => preview).length], [7, 3]);
+});
+
+test("a player can read ranges", async (t) => {
+  const { ada, file, seq } = await sendPicture(t, "ranges");
+  const url = await downloadUrl(ada, "ranges", file, { seq, lifetime: 3600 });
+  const expected = { "1-3": [206, "bytes 1-3/8", "rig"], "6-": [206, "bytes 6-7/8", "al"], "-1": [206, "bytes 7-7/8", "l"], "8-9": [416, "bytes */8", ""], "x": [200, null, "original"] };
+  for (const [range, answer] of Object.entries(expected)) {
+    const response = await fetch(url, { headers: { range: `bytes=${range}` } });
+    assert.deepEqual([response.status, response.headers.get("content-range"), await response.text()], answer);
   }
 });
 

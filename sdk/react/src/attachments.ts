@@ -56,12 +56,12 @@ export function useUploads(room: string, options: FilesOption = {}) {
     setUploads((all) => (all.length > 0 ? [] : all));
   }, [own]);
 
-  const add = useCallback((file: Blob, { name, type }: Pick<UploadOptions, "name" | "type"> = {}): number => {
+  const add = useCallback((file: Blob, { name, type, width, height, preview }: Pick<UploadOptions, "name" | "type" | "width" | "height" | "preview"> = {}): number => {
     const [id, controller] = [++own.lastId, new AbortController()];
     const change = (next: Partial<Upload>): void => setUploads((all) => all.map((item) => (item.id === id ? { ...item, ...next } : item)));
     own.running.set(id, controller);
     setUploads((all) => [...all, { id, file, status: "uploading", loaded: 0, total: file.size }]);
-    (files?.upload(room, file, { name, type, signal: controller.signal, onProgress: change }) ?? Promise.reject(new ClientError("closed", "the hook has no client yet")))
+    (files?.upload(room, file, { name, type, width, height, preview, signal: controller.signal, onProgress: change }) ?? Promise.reject(new ClientError("closed", "the hook has no client yet")))
       .then((attachment) => change({ status: "done", attachment }), (error: Error) => change({ status: "failed", error }))
       .finally(() => own.running.delete(id));
     return id;
@@ -72,11 +72,11 @@ export function useUploads(room: string, options: FilesOption = {}) {
   return { uploads, attachments, isUploading: uploads.some(({ status }) => status === "uploading"), add, remove, clear };
 }
 
-/** Reads and checks a file of the message `seq`. Without an attachment, it stays loading. */
-export function useAttachment(room: string, attachment: Attachment | undefined, { seq, ...rest }: FilesOption & { seq?: U64Like } = {}): AttachmentValue {
+/** Reads and checks a file of the message `seq`, or with `preview` its preview if it has one. Without an attachment, it stays loading. */
+export function useAttachment(room: string, attachment: Attachment | undefined, { seq, preview, ...rest }: FilesOption & { seq?: U64Like; preview?: boolean } = {}): AttachmentValue {
   const files = useFiles(rest);
   // `attachmentsOf` makes new objects at each render.
-  const described = JSON.stringify(attachment);
+  const described = JSON.stringify((preview && attachment?.preview) || attachment);
   const request = useMemo(() => files && described && { files, room, seq, attachment: JSON.parse(described) as Attachment }, [files, room, seq, described]);
   const [result, setResult] = useState<{ request: object; value: AttachmentValue }>();
   useEffect(() => {

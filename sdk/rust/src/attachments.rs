@@ -32,6 +32,15 @@ pub struct Attachment {
     /// In an encrypted room, the file's encryption key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
+    /// A picture's width in pixels. Readers get it only together with the height.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub width: Option<u16>,
+    /// A picture's height in pixels.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub height: Option<u16>,
+    /// A small version of the file, from an upload of its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<Box<Self>>,
 }
 
 impl Attachment {
@@ -40,7 +49,18 @@ impl Attachment {
     pub fn all_in(body: &(impl Serialize + ?Sized)) -> Vec<Self> {
         let body = Json::of(body).and_then(|body| body.parse::<Value>()).unwrap_or_default();
         let items = body["attachments"].as_array().into_iter().flatten();
-        items.take(ATTACHMENTS_MAX).filter_map(Self::parse).collect()
+        let parse = |item: &Value| {
+            Some(Self { preview: Self::parse(&item["preview"]).map(Box::new), ..Self::parse(item)? })
+        };
+        items.take(ATTACHMENTS_MAX).filter_map(parse).collect()
+    }
+
+    /// The ids that a message with these files names. A preview counts as a file, so only those that fit are included.
+    #[must_use]
+    pub fn ids(files: &[Self]) -> Vec<String> {
+        let previews = files.iter().filter_map(|file| file.preview.as_deref());
+        let all = files.iter().chain(previews.take(ATTACHMENTS_MAX.saturating_sub(files.len())));
+        all.map(|file| file.id.clone()).collect()
     }
 
     /// A body, which is an object or a text, with the description of these files. An edit needs it to keep them.
@@ -55,7 +75,13 @@ impl Attachment {
             Some(b'n') => BTreeMap::new(),
             _ => return Err(Failure::Invalid("a body with attachments must be an object or a text").into()),
         };
-        members.insert("attachments".into(), Json::of(files)?);
+
+        let ids = Self::ids(files);
+        let mut files = files.to_vec();
+        for file in &mut files {
+            file.preview.take_if(|preview| !ids.contains(&preview.id));
+        }
+        members.insert("attachments".into(), Json::of(&files)?);
         Ok(Json::of(&members)?)
     }
 
@@ -64,7 +90,13 @@ impl Attachment {
             let is_digit = |it: u8| matches!(it, b'0'..=b'9' | b'a'..=b'f');
             value.as_str().filter(|it| it.len() == digits && it.bytes().all(is_digit)).map(String::from)
         };
+        let pixels = |name: &str| u16::try_from(item[name].as_u64()?).ok().filter(|pixels| *pixels > 0);
+        let (width, height) = pixels("width").zip(pixels("height")).unzip();
+
         Some(Self {
+            width,
+            height,
+            preview: None,
             id: hex(&item["id"], 48)?,
             name: item["name"].as_str().unwrap_or_default().into(),
             content_type: item["type"].as_str().unwrap_or(UNKNOWN_TYPE).into(),

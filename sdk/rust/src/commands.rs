@@ -1,5 +1,7 @@
 //! The typed methods of the protocol.
 
+use std::time::Duration;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -7,6 +9,7 @@ use serde_json::json;
 use crate::devices::{ClaimedPackage, DevicePage, DeviceUpdate};
 use crate::params::Params;
 use crate::replies::Empty;
+use crate::wire::ReactionPage;
 use crate::{
     Batch, Blocks, Changes, Conditional, DeletedRoom, Deletion, DeletionOptions, DirectRoom, Export,
     HistoryQuery, Identity, Imported, Inbox, InboxQuery, InboxSettings, ListQuery, Marker, Members, Mute,
@@ -16,7 +19,7 @@ use crate::{
 
 /// The methods of a [`Client`](crate::Client), and of a backend's `Admin`.
 ///
-/// Those that return a [`Receipt`] are writes, except `report`. A client keeps them in its outbox, and stores each
+/// Those that return a [`Receipt`] are writes, except `report` and `attachment_remove`. A client keeps them in its outbox, and stores each
 /// once and in the order of its room. A retry can reorder the others, so await `block` before you call `unblock`.
 pub trait Commands {
     /// Sends any method that takes a key, with parameters as on the wire. The key is added unless they have one.
@@ -320,6 +323,37 @@ pub trait Commands {
     fn download_url(&self, room: &str, seq: u64, attachment: &str, name: &str) -> Pending<SignedUrl> {
         let file = Params::room(room).with("seq", &seq).with("attachment", attachment);
         self.call("download", &file.with("name", name))
+    }
+
+    /// Like [`Self::download_url`], for a player that needs the address for this long. The server limits the lifetime.
+    fn stream_url(&self, room: &str, seq: u64, attachment: &str, lifetime: Duration) -> Pending<SignedUrl> {
+        let file = Params::room(room).with("seq", &seq).with("attachment", attachment);
+        self.call("download", &file.with("lifetime", &lifetime.as_secs()))
+    }
+
+    /// An address at which an empty PUT request copies a file of the message `seq` for `to_room`. `Client::forward` also
+    /// sends that request. It needs the feature `content`.
+    fn forward_url(&self, room: &str, seq: u64, attachment: &str, to_room: &str) -> Pending<SignedUrl> {
+        let source = Params::room(to_room).with("from_room", room).with("from_seq", &seq);
+        self.call("forward", &source.with("attachment", attachment))
+    }
+
+    /// Removes a file and its preview from one's own message, or as a moderator from anyone's. Readers get an edit.
+    /// It needs the feature `content`. Retries use one key.
+    fn attachment_remove(&self, room: &str, seq: u64, attachment: &str) -> Pending<Receipt> {
+        self.call("attachment_remove", &Params::room(room).with("seq", &seq).with("attachment", attachment))
+    }
+
+    /// Lists the reactions to a message with their users, or only those with one emoji. The next page follows this one's
+    /// `after`. It needs the feature `content`.
+    fn reactions(
+        &self,
+        room: &str,
+        seq: u64,
+        emoji: Option<&str>,
+        query: ListQuery,
+    ) -> Pending<ReactionPage> {
+        self.call("reactions", &query.0.in_room(room).with("seq", &seq).with("emoji", &emoji))
     }
 
     /// The user that the token names.

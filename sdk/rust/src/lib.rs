@@ -72,3 +72,4 @@ pub use crate::replies::{
 };
 pub use crate::store::{FileStore, MemoryStore, OutboxStore, RecordStore};
 pub use crate::subscription::Subscription;
+pub use crate::wire::{ReactionPage, UserReaction};

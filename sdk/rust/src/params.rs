@@ -35,7 +35,7 @@ impl Params {
         if let Some(Ok(files)) = self.0.remove("attachments") {
             let files: Vec<Attachment> = files.parse().expect("`PublishOptions::attachments` wrote it");
             self.0.insert("body", Attachment::describe(body, &files).map_err(|error| error.to_string()));
-            return self.with("attachments", &Vec::from_iter(files.iter().map(|file| &file.id)));
+            return self.with("attachments", &Attachment::ids(&files));
         }
         self.insert("body", body);
         self

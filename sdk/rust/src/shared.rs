@@ -275,6 +275,8 @@ impl Shared {
     ///
     /// An application may call the client while it borrows a watched value, so those change without the lock.
     pub(crate) fn report(&self, output: Output) {
+        #[cfg(feature = "http")]
+        self.access.files().observe(&output);
         if matches!(output, Output::Save(_) | Output::Written(..) | Output::Inbox(..) | Output::State(_)) {
             let inner = &mut *self.lock();
             inner.announce_failed();
@@ -332,6 +334,8 @@ impl Shared {
 
     /// Ends the client and everything that waits for it, unless it has ended before.
     pub(crate) fn abort(&self, failure: &Failure) {
+        #[cfg(feature = "http")]
+        self.access.files().close();
         self.lock().session.close();
         self.state.send_if_modified(|state| {
             let is_open = !matches!(state, State::Closed(_));

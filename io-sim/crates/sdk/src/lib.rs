@@ -42,6 +42,9 @@ mod shared;
 mod subscription;
 #[path = "sdk/views/mod.rs"]
 pub mod views;
+#[path = "sdk/wire.rs"]
+#[rustfmt::skip]
+pub mod wire;
 
 mod process;
 mod runtime;

@@ -2,7 +2,7 @@
 //
 // Invariant: a key encrypts one file, which makes the fixed nonce safe. The server gets neither the name nor the type.
 import { type Attachment, type Client, ClientError } from "tigerchat";
-import { download, type DownloadOptions, safeType, upload, type UploadOptions } from "tigerchat/attachments";
+import { describePicture, download, type DownloadOptions, safeType, upload, type UploadOptions } from "tigerchat/attachments";
 
 const OPAQUE = "application/octet-stream";
 const CIPHER = { name: "AES-GCM", iv: new Uint8Array(12), additionalData: new TextEncoder().encode("tigerchat 1 attachment") };
@@ -13,13 +13,20 @@ function importKey(hex: string, use: KeyUsage): Promise<CryptoKey> {
 
 export async function uploadEncrypted(client: Client, room: string, file: Blob | BufferSource, options: UploadOptions = {}): Promise<Attachment> {
   const blob = file instanceof Blob ? file : new Blob([file]);
-  const { name = (blob as Partial<File>).name ?? "", signal, onProgress } = options;
-  const key = Array.from(crypto.getRandomValues(new Uint8Array(32)), (byte) => byte.toString(16).padStart(2, "0")).join("");
-  const ciphertext = await crypto.subtle.encrypt(CIPHER, await importKey(key, "encrypt"), await blob.arrayBuffer());
-  return { ...(await upload(client, room, ciphertext, { type: OPAQUE, signal, onProgress })), name, type: options.type || blob.type || OPAQUE, key };
+  const { name = (blob as Partial<File>).name ?? "", signal, retryMs } = options;
+  const uploaded = await store(client, room, blob, { ...options, name });
+  return describePicture(uploaded, blob, options, (preview) => store(client, room, preview, { signal, retryMs }));
 }
 
-export async function downloadEncrypted(client: Client, room: string, { key, ...stored }: Attachment, options?: DownloadOptions): Promise<Blob> {
+async function store(client: Client, room: string, blob: Blob, options: UploadOptions): Promise<Attachment> {
+  const { name = "", signal, onProgress, retryMs } = options;
+  const key = Array.from(crypto.getRandomValues(new Uint8Array(32)), (byte) => byte.toString(16).padStart(2, "0")).join("");
+  const ciphertext = await crypto.subtle.encrypt(CIPHER, await importKey(key, "encrypt"), await blob.arrayBuffer());
+  return { ...(await upload(client, room, ciphertext, { type: OPAQUE, signal, onProgress, retryMs })), name, type: options.type || blob.type || OPAQUE, key };
+}
+
+export async function downloadEncrypted(client: Client, room: string, attachment: Attachment, { preview, ...options }: DownloadOptions = {}): Promise<Blob> {
+  const { key, ...stored } = (preview && attachment.preview) || attachment;
   if (!key) throw new ClientError("attachment_mismatch", "the file is not encrypted");
   const ciphertext = await (await download(client, room, stored, options)).arrayBuffer();
   try {

@@ -2,7 +2,7 @@
 //
 // Invariant: a body comes only from the store, and only for the entry, author and parent that it was decrypted for.
 import { ClientError, type Json, Kind, type Message, type RoomEvent, type SendOptions, type U64Like, type Unreadable } from "tigerchat";
-import { withAttachments } from "tigerchat/attachments";
+import { attachmentsOf, withAttachments } from "tigerchat/attachments";
 import { storeFailed } from "./host.js";
 import type { Draft } from "./messages.js";
 import type { Port } from "./port.js";
@@ -17,7 +17,7 @@ type Place = Pick<Message, "seq" | "time" | "author" | "parent" | "edited"> & { 
 
 export function toDraft(room: string, body: unknown, { parent = 0, mentions, mention_room, attachments = [] }: SendOptions & { parent?: U64Like }): Draft {
   if (mention_room) throw new ClientError("invalid_argument", "an encrypted message cannot mention the room");
-  if (attachments.some(({ key }) => !key)) throw new ClientError("invalid_argument", "an attachment is not encrypted: use `upload` of this package");
+  if (attachments.some(({ key, preview }) => !key || (preview && !preview.key))) throw new ClientError("invalid_argument", "an attachment is not encrypted: use `upload` of this package");
   let json: string | undefined;
   try {
     json = JSON.stringify(withAttachments(body, attachments));
@@ -25,7 +25,8 @@ export function toDraft(room: string, body: unknown, { parent = 0, mentions, men
     throw new ClientError("invalid_argument", "the body is not JSON", cause);
   }
   if (json === undefined) throw new ClientError("invalid_argument", "the body is missing");
-  return { room, body: json, parent: Number(parent), mentions, ...(attachments.length > 0 && { attachments: attachments.map(({ id }) => id) }) };
+  const previews = attachmentsOf(withAttachments({}, attachments)).flatMap(({ preview }) => preview ?? []);
+  return { room, body: json, parent: Number(parent), mentions, ...(attachments.length > 0 && { attachments: [...attachments, ...previews].map(({ id }) => id) }) };
 }
 
 export class Texts {

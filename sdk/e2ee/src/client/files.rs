@@ -45,12 +45,15 @@ impl Encryption {
         body: &(impl Serialize + ?Sized),
         files: &[Attachment],
     ) -> Result<Receipt> {
-        if files.iter().any(|file| file.key.is_none()) {
+        if files
+            .iter()
+            .any(|file| file.key.is_none() || file.preview.as_ref().is_some_and(|it| it.key.is_none()))
+        {
             let cause = "an attachment is not encrypted: use `Encryption::upload`";
             return Err(Error::Client(tigerchat_client::Failure::Invalid(cause).into()));
         }
         let body = Some(Attachment::describe(body, files)?.as_str().into());
-        let attachments = (!files.is_empty()).then(|| files.iter().map(|file| file.id.clone()).collect());
+        let attachments = (!files.is_empty()).then(|| Attachment::ids(files));
         self.send(Draft { room: room.into(), body, parent, attachments, ..Draft::default() }).await
     }
 

@@ -45,3 +45,32 @@ func TestAttachments(t *testing.T) {
 		equal(t, errors.Is(err, tigerchat.ErrUnsupported))(true)
 	})
 }
+
+func TestAForwardedPictureOutlivesItsRemovedOriginal(t *testing.T) {
+	scenario(t, func(ctx context.Context, room string) {
+		ada := dial(ctx, t, as("ada"))
+		must(ada.OpenRoom(ctx, room))
+		file := must(ada.Upload(ctx, room, tigerchat.File{Content: strings.NewReader("original")}))
+		file.Preview = new(must(ada.Upload(ctx, room, tigerchat.File{Content: strings.NewReader("small")})))
+		first := must(ada.Publish(ctx, room, "look", tigerchat.Attach(file))).Seq
+
+		copied := must(ada.Forward(ctx, room, first, file, room))
+		second := must(ada.Publish(ctx, room, "again", tigerchat.Attach(copied))).Seq
+		must(ada.RemoveAttachment(ctx, room, first, file.ID))
+
+		equal(t, string(must(ada.Download(ctx, room, second, *copied.Preview))))("small")
+		_, err := ada.Download(ctx, room, first, *file.Preview)
+		equal(t, errors.Is(err, tigerchat.ErrAttachmentUnknown))(true)
+	})
+}
+
+func TestReactionsHaveTheirUsers(t *testing.T) {
+	scenario(t, func(ctx context.Context, room string) {
+		ada := dial(ctx, t, as("ada"))
+		must(ada.OpenRoom(ctx, room))
+		seq := must(ada.Publish(ctx, room, "hi")).Seq
+		must(ada.React(ctx, room, seq, "+1"))
+		page := must(ada.Reactions(ctx, room, seq, tigerchat.ReactionQuery{}))
+		equal(t, page.Reactions)([]tigerchat.UserReaction{{User: "ada", Emoji: "+1"}})
+	})
+}

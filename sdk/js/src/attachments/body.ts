@@ -1,8 +1,8 @@
 // The description of files in a message's body.
-import { content } from "../api.js";
+import { ATTACHMENTS_MAX, content } from "../api.js";
 import type { Attachment } from "../protocol.js";
 
-const ATTACHMENTS_MAX = 10;
+const PIXELS_MAX = 65_535;
 export const UNKNOWN_TYPE = "application/octet-stream";
 /** The types that no browser runs. The server has the same list. */
 const PASSIVE = /^(image\/(png|jpeg|gif|webp|avif|heic)|video\/(mp4|webm|quicktime)|audio\/(mpeg|mp4|ogg|wav|webm|aac))$/;
@@ -11,11 +11,27 @@ function isHex(value: unknown, digits: number): value is string {
   return typeof value === "string" && value.length === digits && /^[0-9a-f]+$/.test(value);
 }
 
+function isDimension(value: unknown): value is number {
+  return typeof value === "number" && Number.isInteger(value) && value >= 1 && value <= PIXELS_MAX;
+}
+
+/** Both dimensions, if they are valid. */
+export function dimensions({ width, height }: { width?: unknown; height?: unknown }): Pick<Attachment, "width" | "height"> {
+  return isDimension(width) && isDimension(height) ? { width, height } : {};
+}
+
 function parse(item: unknown): Attachment[] {
+  return parseFile(item).map((file) => {
+    const [preview] = parseFile((item as { preview?: unknown }).preview);
+    return { ...file, ...(preview && { preview }) };
+  });
+}
+
+function parseFile(item: unknown): Attachment[] {
   const { id, name, type, size, sha256, key } = (item ?? {}) as Record<string, unknown>;
   if (!isHex(id, 48) || !isHex(sha256, 64) || typeof size !== "number" || !Number.isSafeInteger(size) || size < 0) return [];
   if (key !== undefined && !isHex(key, 64)) return [];
-  return [{ id, name: typeof name === "string" ? name : "", type: typeof type === "string" ? type : UNKNOWN_TYPE, size, sha256, ...(key && { key }) }];
+  return [{ id, name: typeof name === "string" ? name : "", type: typeof type === "string" ? type : UNKNOWN_TYPE, size, sha256, ...(key && { key }), ...dimensions(item as object) }];
 }
 
 /** The well-formed ones among the first 10 attachments of any body. */

@@ -4,7 +4,7 @@
 import { ClientError } from "../errors.js";
 import { backoff, sleep } from "../retry.js";
 
-const ATTEMPTS_MAX = 3;
+const RETRY_MS = 60_000;
 const CHUNK = 65_536;
 const ANONYMOUS = { credentials: "omit", redirect: "error", referrerPolicy: "no-referrer" } as const;
 
@@ -15,34 +15,78 @@ export interface Progress {
 }
 
 export interface TransferOptions {
-  /** Cancels the transfer, which then rejects with the signal's reason. Nothing else limits its time. */
+  /** Cancels the transfer, which then rejects with the signal's reason. */
   signal?: AbortSignal;
   onProgress?: (progress: Progress) => void;
+  /** How long the pauses between failed attempts may last together. The default is a minute. */
+  retryMs?: number;
 }
 
-/** Repeats a request after a network failure or a temporary status. `request` resolves with the status. */
-async function persist(what: string, url: string, signal: AbortSignal | undefined, request: () => Promise<number>): Promise<void> {
-  for (let attempt = 1; ; await sleep(backoff(attempt++), signal)) {
+/** The reply to `upload`, `forward` or `download`. */
+export interface Target {
+  url: string;
+  expires_at: string;
+  headers?: readonly { name: string; value: string }[];
+}
+
+/** A signed URL, and the command that gives a fresh one. */
+interface Grant<T> {
+  first?: T;
+  sign: () => Promise<T>;
+}
+
+/** Repeats a request after a temporary failure, and returns the target that has worked. `request` resolves with the status. */
+async function persist<T extends Target>(what: string, { first, sign }: Grant<T>, options: TransferOptions, request: (target: T) => Promise<number>): Promise<T> {
+  const { signal, retryMs = RETRY_MS } = options;
+  let target = first ?? (await sign());
+  let isFresh = true;
+  for (let attempt = 1, leftMs = retryMs; ; attempt++) {
     let status = 0;
     let cause: unknown;
     signal?.throwIfAborted();
     try {
-      status = await request();
+      status = await request(target);
     } catch (error) {
       cause = error;
     }
     signal?.throwIfAborted();
-    if (status >= 200 && status < 300) return;
-    if (attempt < ATTEMPTS_MAX && (status === 0 || status === 429 || status >= 500)) continue;
-    const problem = status ? `answered with status ${status}` : "cannot be reached, or does not allow this origin";
-    throw new ClientError("transfer_failed", `the ${what} failed: the store at ${new URL(url).host} ${problem}`, cause);
+    if (status >= 200 && status < 300) return target;
+
+    // The store's refusal shows an expiry even if this clock is wrong.
+    const hasExpired: boolean = status === 403 && !isFresh;
+    const isTemporary = status === 0 || status === 408 || status === 429 || status >= 500;
+    if (!hasExpired && !(isTemporary && leftMs > 0)) {
+      const problem = status ? `answered with status ${status}` : "cannot be reached, or does not allow this origin";
+      throw new ClientError("transfer_failed", `the ${what} failed: the store at ${new URL(target.url).host} ${problem}`, cause);
+    }
+
+    const pauseMs = hasExpired ? 0 : Math.min(leftMs, backoff(attempt));
+    leftMs -= pauseMs;
+    await sleep(pauseMs, signal);
+
+    // Each URL of an upload counts against the quota, so a valid one is used again.
+    isFresh = hasExpired || Number(target.expires_at) <= Date.now();
+    if (isFresh) target = await sign();
   }
 }
 
-export async function put(url: string, headers: Record<string, string>, body: Blob, options: TransferOptions): Promise<void> {
+function headersOf({ headers = [] }: Target): Record<string, string> {
+  return Object.fromEntries(headers.map(({ name, value }) => [name, value]));
+}
+
+export async function put<T extends Target>(sign: () => Promise<T>, body: Blob, options: TransferOptions): Promise<T> {
   const send = "XMLHttpRequest" in globalThis ? putWithXhr : putWithFetch;
-  await persist("upload", url, options.signal, () => send(url, headers, body, options));
+  const used = await persist("upload", { sign }, options, (target) => send(target.url, headersOf(target), body, options));
   options.onProgress?.({ loaded: body.size, total: body.size });
+  return used;
+}
+
+export function copy<T extends Target>(sign: () => Promise<T>, options: TransferOptions): Promise<T> {
+  return persist("copy", { sign }, options, async (target) => {
+    const response = await fetch(target.url, { ...ANONYMOUS, method: "PUT", headers: headersOf(target), signal: options.signal });
+    // S3 sends its status before it has copied, and reports a later failure in the body.
+    return (await response.text()).includes("<Error>") && response.ok ? 500 : response.status;
+  });
 }
 
 /** A browser's `fetch` reports no progress. */
@@ -81,9 +125,10 @@ async function putWithFetch(url: string, headers: Record<string, string>, body: 
 }
 
 /** The response's bytes. It stops at the first chunk that goes beyond `total`. */
-export async function get(url: string, total: number, { signal, onProgress }: TransferOptions): Promise<BlobPart[]> {
+export async function get(grant: Grant<Target>, total: number, options: TransferOptions): Promise<BlobPart[]> {
+  const { signal, onProgress } = options;
   let chunks: BlobPart[] = [];
-  await persist("download", url, signal, async () => {
+  await persist("download", grant, options, async ({ url }) => {
     const response = await fetch(url, { ...ANONYMOUS, cache: "no-store", signal });
     const reader = response.body?.getReader();
     chunks = [];

@@ -5,14 +5,20 @@
 use std::fmt;
 use std::io::{self, Read};
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use ring::digest::{SHA256, digest};
-use ureq::http::Response;
-use ureq::{Body, SendBody};
+use ureq::Error::StatusCode;
+use ureq::{Agent, SendBody};
 
-use super::{ATTEMPTS_MAX, RETRY_PAUSE, detached, failed};
+use super::{RETRY_PAUSE, detached, failed};
 use crate::attachments::UNKNOWN_TYPE;
-use crate::{Attachment, Client, Commands, Error, Failure, Hex, Result};
+use crate::{Attachment, Client, Commands, Error, Failure, Hex, Pending, Result, SignedUrl, runtime};
+
+/// The longest pause between two attempts, and the limit of all pauses together.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+const PAUSES_MAX: Duration = Duration::from_secs(60);
+const PUT_RESPONSE_MAX: u64 = 64 << 10;
 
 /// The input of [`Client::upload`].
 #[derive(Clone)]
@@ -54,41 +60,118 @@ impl Client {
         let NewFile { name, content_type, content, on_progress } = file;
         let content_type = if content_type.is_empty() { UNKNOWN_TYPE.into() } else { content_type };
         let size = content.len() as u64;
-        let target = self.upload_url(room, size, &sha256, &content_type).await?;
-        let (id, agent) = (target.attachment.clone(), self.shared().access.agent.clone());
-        detached(move |is_cancelled| {
-            let put = || {
-                let request = agent.put(&target.url).header("Content-Length", size);
-                let request = target.headers.iter().fold(request, |all, it| all.header(&it.name, &it.value));
-                let report = |sent| on_progress(sent, size);
-                request.send(SendBody::from_reader(&mut Meter::new(&content[..], &report, is_cancelled)))
-            };
-            persist(is_cancelled, put, |_| Ok(()))
+
+        let sign = || self.upload_url(room, size, &sha256, &content_type);
+        let request = Request::Put { content, on_progress };
+        let (target, _) = self.transfer(sign().await?, &sign, request).await?;
+        let id = target.attachment;
+        Ok(Attachment {
+            id,
+            name,
+            content_type,
+            size,
+            sha256,
+            key: None,
+            width: None,
+            height: None,
+            preview: None,
         })
-        .await?;
-        Ok(Attachment { id, name, content_type, size, sha256, key: None })
     }
 
-    /// Reads a file of the message `seq`, and checks its size and digest. It holds up to `file.size` bytes in memory.
-    /// Dropping the future cancels the transfer.
-    pub async fn download(&self, room: &str, seq: u64, file: &Attachment) -> Result<Vec<u8>> {
-        if file.key.is_some() {
-            return Err(Failure::Invalid("the file is encrypted: use `download` of tigerchat-e2ee").into());
+    /// Has the store copy a file of the message `seq`, and its preview, for `to_room`. The result is like that of
+    /// [`Self::upload`]. It needs the feature `content`.
+    pub async fn forward(
+        &self,
+        room: &str,
+        seq: u64,
+        file: &Attachment,
+        to_room: &str,
+    ) -> Result<Attachment> {
+        require_plain(file)?;
+        let mut copy = file.clone();
+        copy.id = self.copy(room, seq, &file.id, to_room).await?;
+        if let Some(preview) = &mut copy.preview {
+            preview.id = self.copy(room, seq, &preview.id, to_room).await?;
         }
-        let source = self.download_url(room, seq, &file.id, "").await?;
-        let (file, agent) = (file.clone(), self.shared().access.agent.clone());
-        detached(move |is_cancelled| {
-            let read = |body: Body| {
-                // One more byte shows that the object is longer.
-                let (limited, mut content) =
-                    (body.into_reader().take(file.size.saturating_add(1)), Vec::new());
-                Meter::new(limited, &|_| {}, is_cancelled).read_to_end(&mut content).map(|_| content)
-            };
-            let content = persist(is_cancelled, || agent.get(&source.url).call(), read)?;
-            let is_intact = content.len() as u64 == file.size && sha256(&content) == file.sha256;
-            if is_intact { Ok(content) } else { Err(Error::AttachmentMismatch) }
-        })
-        .await
+        Ok(copy)
+    }
+
+    async fn copy(&self, room: &str, seq: u64, id: &str, to_room: &str) -> Result<String> {
+        let sign = || self.forward_url(room, seq, id, to_room);
+        let request = Request::Put { content: Vec::new(), on_progress: Arc::new(|_, _| {}) };
+        Ok(self.transfer(sign().await?, &sign, request).await?.0.attachment)
+    }
+
+    /// Reads a file of the message `seq`, and checks its size and digest. It holds the whole file in memory. The client
+    /// keeps the bytes, and the next time only asks the server whether the user may still read them. Dropping the future
+    /// cancels the transfer.
+    pub async fn download(&self, room: &str, seq: u64, file: &Attachment) -> Result<Vec<u8>> {
+        require_plain(file)?;
+        let access = &self.shared().access;
+        let sign = || self.download_url(room, seq, &file.id, "");
+        let source = sign().await.inspect_err(|error| {
+            if error.server_error().is_some_and(|refusal| !refusal.temporary) {
+                access.files().remove(&file.id);
+            }
+        })?;
+
+        let kept = access.files().get(file);
+        let content = if let Some(content) = kept {
+            content
+        } else {
+            let (_, content) = self.transfer(source, &sign, Request::Get { size: file.size }).await?;
+            let (sha256, content) = detached(|_| Ok((sha256(&content), Arc::<[u8]>::from(content)))).await?;
+            if content.len() as u64 != file.size || sha256 != file.sha256 {
+                return Err(Error::AttachmentMismatch);
+            }
+            content
+        };
+
+        access.files().put(seq, file, Arc::clone(&content));
+        Ok(content.to_vec())
+    }
+
+    /// Repeats a request after a temporary failure. Returns the URL that has worked, and the response's bytes.
+    async fn transfer(
+        &self,
+        mut target: SignedUrl,
+        sign: &(dyn Fn() -> Pending<SignedUrl> + Sync),
+        request: Request,
+    ) -> Result<(SignedUrl, Vec<u8>)> {
+        let request = Arc::new(request);
+        let mut retries = Retries::default();
+        loop {
+            let agent = self.shared().access.agent.clone();
+            let request = Arc::clone(&request);
+            let url = target.clone();
+            let error =
+                match detached(move |is_cancelled| Ok(request.send(&agent, &url, is_cancelled))).await? {
+                    Ok(content) => return Ok((target, content)),
+                    Err(error) => error,
+                };
+
+            match (retries.pause_after(&error), error) {
+                (Some(pause), _) => runtime::sleep(pause).await,
+                (None, StatusCode(status)) => {
+                    return Err(Error::Http(format!("the store answered with status {status}")));
+                }
+                (None, error) => return Err(failed(error)),
+            }
+
+            // Each URL of an upload counts against the quota, so a valid one is used again.
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+            retries.reuses_url &= now < Duration::from_millis(target.expires_at);
+            if !retries.reuses_url {
+                target = sign().await?;
+            }
+        }
+    }
+}
+
+fn require_plain(file: &Attachment) -> Result<()> {
+    match file.key {
+        Some(_) => Err(Failure::Invalid("the file is encrypted: use `download` of tigerchat-e2ee").into()),
+        None => Ok(()),
     }
 }
 
@@ -96,32 +179,69 @@ fn sha256(content: &[u8]) -> String {
     Hex(digest(&SHA256, content).as_ref()).to_string()
 }
 
-/// Repeats a request after a network failure or a temporary status. It blocks.
-fn persist<T>(
-    is_cancelled: &dyn Fn() -> bool,
-    request: impl Fn() -> Result<Response<Body>, ureq::Error>,
-    read: impl Fn(Body) -> io::Result<T>,
-) -> Result<T> {
-    let mut failures = 0;
-    while !is_cancelled() {
-        let (error, may_pass) = match request().map(|response| (response.status(), response.into_body())) {
-            Ok((status, body)) if status.is_success() => match read(body) {
-                Ok(value) => return Ok(value),
-                Err(error) => (failed(error.into()), true),
-            },
-            Ok((status, _)) => {
-                let error = Error::Http(format!("the store answered with status {status}"));
-                (error, status.is_server_error() || status == 429)
+#[derive(Default)]
+struct Retries {
+    paused: Duration,
+    /// The next attempt has the URL of the last one.
+    reuses_url: bool,
+}
+
+impl Retries {
+    /// `None` if the transfer is given up.
+    fn pause_after(&mut self, error: &ureq::Error) -> Option<Duration> {
+        match error {
+            // The store's refusal shows an expiry even if this clock is wrong.
+            StatusCode(403) => std::mem::take(&mut self.reuses_url).then_some(Duration::ZERO),
+            StatusCode(status) if !matches!(status, 408 | 429 | 500..) => None,
+            _ if self.paused >= PAUSES_MAX => None,
+            _ => {
+                let pause = (self.paused + RETRY_PAUSE).min(PAUSE_MAX);
+                self.paused += pause;
+                self.reuses_url = true;
+                Some(pause)
             }
-            Err(error) => (failed(error), true),
-        };
-        if !may_pass || failures + 1 == ATTEMPTS_MAX {
-            return Err(error);
         }
-        std::thread::sleep(RETRY_PAUSE * (1 << failures));
-        failures += 1;
     }
-    Err(Failure::Cancelled.into())
+}
+
+enum Request {
+    Get { size: u64 },
+    Put { content: Vec<u8>, on_progress: Arc<dyn Fn(u64, u64) + Send + Sync> },
+}
+
+impl Request {
+    /// Makes one attempt, and returns the response's bytes. It blocks.
+    fn send(
+        &self,
+        agent: &Agent,
+        target: &SignedUrl,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<Vec<u8>, ureq::Error> {
+        let (response, limit) = match self {
+            // One more byte shows that the object is longer.
+            Self::Get { size } => (agent.get(&target.url).call()?, size.saturating_add(1)),
+            Self::Put { content, on_progress } => {
+                let size = content.len() as u64;
+                let request = agent.put(&target.url).header("Content-Length", size);
+                let request = target.headers.iter().fold(request, |all, it| all.header(&it.name, &it.value));
+                let report = |sent| on_progress(sent, size);
+                let mut body = Meter::new(&content[..], &report, is_cancelled);
+                (request.send(SendBody::from_reader(&mut body))?, PUT_RESPONSE_MAX)
+            }
+        };
+        if !response.status().is_success() {
+            return Err(StatusCode(response.status().as_u16()));
+        }
+
+        let mut content = Vec::new();
+        Meter::new(response.into_body().into_reader().take(limit), &|_| {}, is_cancelled)
+            .read_to_end(&mut content)?;
+
+        // S3 sends its status before it has copied, and reports a later failure in the body.
+        let has_failed =
+            matches!(self, Self::Put { .. }) && String::from_utf8_lossy(&content).contains("<Error>");
+        if has_failed { Err(StatusCode(500)) } else { Ok(content) }
+    }
 }
 
 /// A reader that reports its position, and fails after a cancellation.
@@ -149,5 +269,25 @@ impl<R: Read> Read for Meter<'_, R> {
             (self.report)(self.position);
         }
         Ok(len)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outage_is_retried_for_a_minute() {
+        let mut retries = Retries::default();
+        let paused: Duration = std::iter::from_fn(|| retries.pause_after(&StatusCode(503))).sum();
+        assert!((60..=65).contains(&paused.as_secs()));
+    }
+
+    #[test]
+    fn a_refused_url_is_replaced_unless_it_is_fresh() {
+        let mut retries = Retries::default();
+        let steps = [503, 403, 403]
+            .map(|status| (retries.pause_after(&StatusCode(status)).is_some(), retries.reuses_url));
+        assert_eq!(steps, [(true, true), (true, false), (false, false)]);
     }
 }

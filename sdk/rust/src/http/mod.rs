@@ -1,5 +1,6 @@
 //! A client's requests over HTTP: file transfers and search.
 
+mod file_cache;
 mod files;
 mod search;
 
@@ -13,6 +14,7 @@ use tokio::sync::oneshot;
 use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
+use self::file_cache::FileCache;
 pub use self::files::NewFile;
 pub use self::search::{Highlight, SearchHit, SearchPage, SearchQuery};
 use crate::edge::{self, Edge};
@@ -31,6 +33,7 @@ pub(crate) struct Access {
     edges: Vec<Edge>,
     acting_as: Option<String>,
     tokens: Mutex<Tokens>,
+    files: Mutex<FileCache>,
 }
 
 #[derive(Default)]
@@ -44,7 +47,7 @@ struct Tokens {
 impl Access {
     pub(crate) fn new(edges: &[Edge], authorities: Option<&[u8]>, acting_as: Option<String>) -> Result<Self> {
         let agent = agent(authorities.map_or(Ok(RootCerts::WebPki), roots)?, TRANSFER_TIMEOUT);
-        Ok(Self { agent, edges: edges.into(), acting_as, tokens: Mutex::default() })
+        Ok(Self { agent, edges: edges.into(), acting_as, tokens: Mutex::default(), files: Mutex::default() })
     }
 
     /// Without a connection, the session logs in with this token. With one, it sends `refresh`.
@@ -68,6 +71,10 @@ impl Access {
         if let Some(token) = tokens.offered.take_if(is_accepted) {
             tokens.current = token;
         }
+    }
+
+    pub(crate) fn files(&self) -> MutexGuard<'_, FileCache> {
+        self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn tokens(&self) -> MutexGuard<'_, Tokens> {
