@@ -104,6 +104,27 @@ def test_a_file_reaches_the_members_of_its_room_as_a_download(connect):
     assert transfer(ok(ada, "download", room="team", attachment=send(ada, "team", b"")[0])["url"])[::2] == (200, b"")
 
 
+def test_the_store_copies_a_forwarded_file_which_ends_with_its_own_message(connect):
+    ada, bob = map(connect, ["ada", "bob"])
+    ok(ada, "room_create", room="team", members=["bob"])
+    ok(bob, "room_create", room="own")
+    original, first = send(ada, "team")
+    grant = ok(bob, "forward", room="own", from_room="team", attachment=original)
+    assert put(grant, b"") == 200
+    second = ok(bob, "publish", room="own", body=1, attachments=[grant["attachment"]])["seq"]
+
+    original_url = ok(ada, "download", room="team", attachment=original)["url"]
+    ok(ada, "erase", room="team", seq=first)
+    wait_until("the original is gone", lambda: transfer(original_url)[0] == 404)
+    url = ok(bob, "download", room="own", attachment=grant["attachment"], lifetime=3600)["url"]
+    status, headers, body = transfer(url)
+    assert (status, headers["content-type"], body) == (200, "image/png", PNG)
+    assert "X-Amz-Signature" not in url or headers["cache-control"] == "private, max-age=3600, immutable"
+
+    ok(bob, "attachment_remove", room="own", seq=second, attachment=grant["attachment"])
+    wait_until("the copy is gone", lambda: transfer(url)[0] == 404)
+
+
 def test_chromium_uploads_and_shows_an_image_but_runs_no_file(connect):
     ada = connect("ada")
     ok(ada, "room_open", room="r")

@@ -1,4 +1,5 @@
 // Uploads and downloads: a command for a signed URL, and then the transfer.
+import { throwIfAborted } from "../abort.js";
 import type { Api } from "../api.js";
 import { ClientError, isTemporary, ServerError } from "../errors.js";
 import { toHex } from "../keys.js";
@@ -75,7 +76,7 @@ export async function download(client: Caller, room: string, attachment: Attachm
   if (kept) options.onProgress?.({ loaded: file.size, total: file.size });
   const blob = kept ?? (await checked(await get({ first, sign }, file.size, options), file));
   cache?.put(file.sha256, blob, { room, seq: options.seq?.toString(), id: file.id });
-  options.signal?.throwIfAborted();
+  throwIfAborted(options.signal);
   return new Blob([blob], { type: safeType(file.type) });
 }
 

@@ -1,6 +1,7 @@
 // Requests to signed URLs.
 //
 // Invariant: no request has the chat token, and no error quotes a URL, whose signature grants access.
+import { throwIfAborted } from "../abort.js";
 import { ClientError } from "../errors.js";
 import { backoff, sleep } from "../retry.js";
 
@@ -43,13 +44,13 @@ async function persist<T extends Target>(what: string, { first, sign }: Grant<T>
   for (let attempt = 1, leftMs = retryMs; ; attempt++) {
     let status = 0;
     let cause: unknown;
-    signal?.throwIfAborted();
+    throwIfAborted(signal);
     try {
       status = await request(target);
     } catch (error) {
       cause = error;
     }
-    signal?.throwIfAborted();
+    throwIfAborted(signal);
     if (status >= 200 && status < 300) return target;
 
     // The store's refusal shows an expiry even if this clock is wrong.

@@ -1,4 +1,5 @@
 // The dimensions and the preview of a picture.
+import { throwIfAborted } from "../abort.js";
 import type { Attachment } from "../protocol.js";
 import { dimensions, safeType } from "./body.js";
 
@@ -50,6 +51,6 @@ export async function describePicture(
 
   // The tenant's limits may refuse a preview that the caller has not asked for.
   const preview = found.preview && (await store(found.preview).catch(() => undefined));
-  options.signal?.throwIfAborted();
+  throwIfAborted(options.signal);
   return { ...described, ...(preview && { preview }) };
 }
