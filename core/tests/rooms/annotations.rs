@@ -75,7 +75,8 @@ fn erasing_a_message_erases_its_edits() {
         ("rooms", json!({})),
     ] {
         let reply = ada.ok(harness, method, members).to_string();
-        assert!(!reply.contains("secret") && reply.contains(r#""erased":true"#), "{reply}");
+        let trace = if method == "rooms" { r#""last":null"# } else { r#""erased":true"# };
+        assert!(!reply.contains("secret") && reply.contains(trace), "{reply}");
     }
 }
 

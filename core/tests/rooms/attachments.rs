@@ -153,7 +153,8 @@ fn ids(files: &[&Value]) -> BTreeSet<String> {
 fn a_forwarded_file_outlives_its_first_message_and_ends_with_its_last() {
     let harness = &mut harness();
     add_store(harness, HOUR);
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, _) = team(harness);
+    let mut bob = harness.user(0, "bob");
     let original = send_file(harness, &mut ada);
     bob.ok(harness, "room_create", json!({"room": "own"}));
 
@@ -191,7 +192,8 @@ fn a_forward_needs_access_to_both_rooms() {
 fn a_moderator_removes_a_file_with_its_preview_and_the_rest_of_the_message_stays() {
     let harness = &mut harness();
     add_store(harness, HOUR);
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, _) = team(harness);
+    let mut bob = harness.user(0, "bob");
     let [id, preview, other] = [(); 3].map(|()| upload(harness, &mut bob));
     let sent =
         bob.ok(harness, "publish", json!({"room": "team", "body": 1, "attachments": [id, preview, other]}));
@@ -215,7 +217,8 @@ fn a_moderator_removes_a_file_with_its_preview_and_the_rest_of_the_message_stays
 fn a_member_cannot_remove_the_file_of_another_user() {
     let harness = &mut harness();
     add_store(harness, HOUR);
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, _) = team(harness);
+    let mut bob = harness.user(0, "bob");
     let others = send_file(harness, &mut ada);
     let own = send_file(harness, &mut bob);
     assert_eq!(bob.error(harness, "attachment_remove", others.clone()), "forbidden");

@@ -31,7 +31,7 @@ fn reactions(harness: &mut Harness, user: &mut User, seq: &Value, emoji: Option<
 fn reactions_are_listed_with_their_users() {
     let harness = &mut harness();
     let (mut ada, mut bob) = team(harness);
-    let long = "z".repeat(200);
+    let long = "z".repeat(255);
     ada.ok(harness, "member_set", json!({"room": "team", "user": long}));
     let seq = publish(harness, &mut ada, &Value::Null);
     let react =

@@ -69,7 +69,7 @@ macro_rules! features {
         }
 
         impl Feature {
-            /// All names, in the order in which a server lists them.
+            /// All names.
             pub const NAMES: &[&str] = &[$($name),*];
         }
     };

@@ -11,6 +11,7 @@ use crate::chat::tables::{self, HAS_PARTS, number, records};
 use crate::chat::{Chat, StoredName, is_long_name};
 use crate::store::history::record::{Record, State};
 use crate::store::rows::{Bytes, Life, Owner, Source, concat};
+use crate::wire::chat::SHORT_NAME_MAX;
 use crate::wire::rooms::{KIND_EDIT, KIND_REACTION};
 
 /// The kind of part that lists one user's reactions. Edits and reactions have the kind of their entry.
@@ -188,11 +189,11 @@ impl Chat {
         message: MessageId,
         stored: &[u8],
     ) -> Option<Bytes> {
-        if is_alias(stored) {
-            self.row(source, &long_name_key(message, stored))
-        } else {
-            Some(concat(&[stored]))
+        if !is_alias(stored) {
+            return Some(concat(&[stored]));
         }
+        let (start, rest) = self.first_rows(source, &long_name_key(message, stored), &[], 1).pop()?;
+        Some(concat(&[&start, &rest]))
     }
 
     /// The form in which a message shows the emoji with this fingerprint.
@@ -241,11 +242,10 @@ impl Chat {
 
         self.forest.rows.put(&own_key(message, user), life, own.as_flattened());
         if is_long_name(user) && self.rules().content {
-            self.forest.rows.put(
-                &long_name_key(message, StoredName::of(user).as_bytes()),
-                life,
-                user.as_bytes(),
-            );
+            // The longest names do not fit a value, so the key ends with a name's start.
+            let (start, rest) = user.as_bytes().split_at(SHORT_NAME_MAX);
+            let key = concat(&[&long_name_key(message, StoredName::of(user).as_bytes()), start]);
+            self.forest.rows.put(&key, life, rest);
         }
 
         let key = emoji_key(message, emoji);

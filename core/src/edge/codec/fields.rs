@@ -10,6 +10,7 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use tigerchat_protocol::methods::Feature;
 use zerocopy::IntoBytes as _;
 
 use super::text;
@@ -205,7 +206,7 @@ fn reply<F: Fields + ?Sized>(out: &mut F, reply: &Reply<'_>) -> Written<F> {
             out.number("replicas", replicas);
             out.big("commit", commit);
             out.id("cluster", &cluster.0.to_be_bytes());
-            texts(out, "features", features);
+            feature_list(out, features);
             global::configured(out, regions.as_ref());
         }
         Reply::Subscribed { head, next, counted, at, .. } => subscribed(out, head, next, counted, at),
@@ -311,6 +312,12 @@ pub(super) fn texts<F: Fields + ?Sized>(out: &mut F, name: &str, items: &[&str])
     }
 }
 
+/// The features of release 4 are first in the table, but are listed last, so that the others keep their places.
+fn feature_list<F: Fields + ?Sized>(out: &mut F, names: &[&str]) {
+    let start = names.iter().position(|name| *name == Feature::Conditions.name()).unwrap_or(0);
+    texts(out, "features", &[&names[start..], &names[..start]].concat());
+}
+
 fn session<F: Fields + ?Sized>(out: &mut F, info: &SessionInfo<'_>) {
     out.big("session", info.connection.0);
     out.text("user", info.user);
@@ -328,7 +335,7 @@ fn session<F: Fields + ?Sized>(out: &mut F, info: &SessionInfo<'_>) {
         out.number("questions", info.limits.questions.into());
         out.number("rooms", info.limits.subscriptions.into());
     });
-    texts(out, "features", info.features);
+    feature_list(out, info.features);
     global::configured(out, info.regions.as_ref());
 }
 
