@@ -1,5 +1,7 @@
 //! Tests that need no server. Those against a real one are in `io-real/tests/processes/sdk.rs`.
 
+mod stores;
+
 use std::io::{self, ErrorKind};
 use std::net::TcpListener;
 use std::time::{Duration, UNIX_EPOCH};
