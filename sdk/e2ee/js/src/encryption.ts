@@ -55,7 +55,9 @@ export async function encryption(client: Client, options: EncryptionOptions = {}
   port.signal.addEventListener("abort", client.on("state", (state) => state.status === "closed" && void port.close(state.error ?? closed())));
   signal?.addEventListener("abort", () => void port.close(closed()), { signal: port.signal });
   try {
-    return new Encryption(client, port, store, await port.run("describe"));
+    const description = await port.run<Description>("describe");
+    await port.loadFailures();
+    return new Encryption(client, port, store, description);
   } catch (error) {
     await port.close(closed());
     throw error;

@@ -5,7 +5,8 @@ import { fetchModule } from "#fetch-module";
 import { type Client, ClientError, type Method, type WireError } from "tigerchat";
 import init, { Device } from "../wasm/device.js";
 import { toError, toFailure } from "./errors.js";
-import type { Event, Input, Output } from "./messages.js";
+import { failureWrites } from "./failures.js";
+import type { Draft, Event, Input, Output } from "./messages.js";
 import type { Store } from "./stores/store.js";
 
 export interface HostSetup {
@@ -36,14 +37,16 @@ function failureOf(thrown: unknown): WireError {
 
 export class Host {
   readonly #setup: HostSetup;
+  readonly #pending: ReadonlyMap<string, Draft>;
   readonly #onEvents: (events: Event[]) => void;
   readonly #inputs: Input[] = [];
   /** The calls in flight. One that outlived its connection could reach a restored cluster. */
   readonly #calls = new Set<AbortController>();
   #wake?: () => void;
 
-  constructor(setup: HostSetup, onEvents: (events: Event[]) => void) {
+  constructor(setup: HostSetup, pending: ReadonlyMap<string, Draft>, onEvents: (events: Event[]) => void) {
     this.#setup = setup;
+    this.#pending = pending;
     this.#onEvents = onEvents;
   }
 
@@ -67,6 +70,8 @@ export class Host {
       while (!signal.aborted) {
         const refusals = this.#inputs.splice(0).flatMap((input) => this.#handle(device, input));
         const { writes, calls, events, wake_at } = JSON.parse(device.poll(Date.now())) as Output;
+        // A draft leaves the outbox in the transaction that records its failure. A removed device clears the records too.
+        writes.unshift(...failureWrites(events, this.#pending));
         if (writes.length > 0) await store.apply(writes).catch(storeFailed);
         for (const call of calls) void this.#call(call);
         if (refusals.length + events.length > 0) this.#onEvents([...refusals, ...events]);

@@ -3,8 +3,10 @@
 // Invariant: a command is repeated to each new leader until it is done. The device executes it once.
 import type { RoomEvent, TigerChatError } from "tigerchat";
 import { notify, toError } from "./errors.js";
-import { Host, type HostSetup } from "./host.js";
+import { type Failure, failureRemoval, readFailures, toFailedDraft } from "./failures.js";
+import { Host, type HostSetup, storeFailed } from "./host.js";
 import type { Command, Draft, EncryptionEvents, Event, Input, Outcome, Reader } from "./messages.js";
+import type { Store } from "./stores/store.js";
 
 const FAILED_MAX = 1000;
 
@@ -24,10 +26,11 @@ export class Port {
   /** The drafts in the outbox, and the rooms that the store knows to be encrypted. */
   readonly pending = new Map<string, Draft>();
   readonly pinned = new Set<string>();
-  /** The refused messages, oldest first, until a timeline retries or cancels them. */
-  readonly failed = new Map<string, { draft: Draft; error: TigerChatError }>();
+  /** The refused messages and edits, oldest first, until a timeline retries or cancels them. */
+  readonly failed = new Map<string, Failure>();
   /** Its reason is the error that has closed the port. */
   readonly signal: AbortSignal;
+  readonly #store: Store;
   readonly #closing = new AbortController();
   readonly #listeners = new Set<(event: PortEvent) => void>();
   readonly #commands = new Map<string, { command: Command; resolve: (result: never) => void; reject: (error: unknown) => void }>();
@@ -39,6 +42,7 @@ export class Port {
   constructor(setup: HostSetup, approve?: Approve) {
     const [{ store }, { signal }] = [setup, this.#closing];
     this.signal = signal;
+    this.#store = store;
     this.#approve = approve;
     this.#channel = store.name === undefined ? undefined : new BroadcastChannel(store.name);
     this.#channel?.addEventListener("message", ({ data }: MessageEvent<Broadcast>) => this.#onBroadcast(data));
@@ -77,15 +81,19 @@ export class Port {
     });
   }
 
-  /** Removes a failed message in all tabs, and returns its draft. */
-  discard(id: string): Draft | undefined {
-    const draft = this.failed.get(id)?.draft;
-    if (!draft) return undefined;
+  async loadFailures(): Promise<void> {
+    for (const failure of readFailures(await this.#store.records().catch(storeFailed))) this.failed.set(failure.id, failure);
+  }
+
+  /** Removes a failure in all tabs and from the store. Returns whether it did. */
+  async discard(id: string): Promise<boolean> {
+    if (!this.failed.has(id) || this.signal.aborted) return false;
 
     const event: Discarded = { type: "discarded", id };
-    if (!this.signal.aborted) this.#channel?.postMessage({ events: [event] });
+    this.#channel?.postMessage({ events: [event] });
     this.#onEvent(event);
-    return draft;
+    await this.#store.apply([failureRemoval(id)]).catch(storeFailed);
+    return true;
   }
 
   /** Saves the device a read. Another tab's connection may be to a cluster that has been replaced. */
@@ -104,7 +112,7 @@ export class Port {
   }
 
   #lead(setup: HostSetup): Promise<void> {
-    this.#host = new Host(setup, (events) => {
+    this.#host = new Host(setup, this.pending, (events) => {
       this.#channel?.postMessage({ events });
       this.#onBroadcast({ events });
     });
@@ -142,11 +150,13 @@ export class Port {
     const [waiting, draft] = [this.#commands.get(id), this.pending.get(id)];
     this.#commands.delete(id);
     this.pending.delete(id);
-    if ("Err" in outcome && typeof draft?.body === "string" && outcome.Err.name !== "cancelled") {
-      const error = toError(outcome.Err);
-      this.failed.set(id, { draft, error });
-      if (this.failed.size > FAILED_MAX) this.discard(this.failed.keys().next().value!);
-      if (!waiting) notify(this.#listeners, { type: "failed", room: draft.room, body: JSON.parse(draft.body) as unknown, error });
+    const failure = toFailedDraft(id, draft, outcome);
+    if (failure) {
+      const { room, body } = failure.draft;
+      this.failed.set(id, failure);
+      // If the store fails, the next run finds one failure more.
+      if (this.failed.size > FAILED_MAX) this.discard(this.failed.keys().next().value!).catch(() => {});
+      if (!waiting) notify(this.#listeners, { type: "failed", room, body: JSON.parse(body!) as unknown, error: toError(failure.error) });
     }
     if ("Err" in outcome) return waiting?.reject(toError(outcome.Err));
     if (waiting?.command === "describe") {

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
+import { memoryStore } from "tigerchat";
 import { bodies, connect, device, names, pair, server, until } from "./support.js";
 
 test("a member who is offline reads from their addition to their removal", async (t) => {
@@ -108,6 +109,29 @@ test("a refused message stays in the timeline until it is sent again", async (t)
   await timeline.retry(id);
   await until(t, timeline, ({ messages }) => messages.length === 1 && messages[0].status === "sent");
   assert.deepEqual(await bodies(ada, room), ["later"]);
+});
+
+test("a refused message and edit survive a restart, and the client's store gets only ciphertext", async (t) => {
+  const { room, ada, bob: first } = await pair(t);
+  const { seq } = await first.publish(room, "secret original");
+  await ada.client.memberSet(room, first.user, { muted: true });
+  await first.timeline(room).send("secret message");
+  await assert.rejects(first.edit(room, seq, "secret edit"), { reason: "muted" });
+  await first.close();
+
+  let stored = "";
+  const store = { ...memoryStore(), clientRecords: { load: async () => ({}), put: async (_key, json) => (stored += json) } };
+  const bob = await device(t, first.user, { clientOptions: { user: first.user, store } });
+  const timeline = bob.timeline(room);
+  const { messages: [original, failed] } = await until(t, timeline, ({ messages }) => messages.length === 2);
+  assert.deepEqual([original.text, original.changes[0].status, failed.text, failed.status], ["secret original", "failed", "secret message", "failed"]);
+
+  await ada.client.memberSet(room, bob.user, { muted: false });
+  await Promise.all([timeline.cancel(failed.id), timeline.retry(original.changes[0].id)]);
+  assert.deepEqual(timeline.current.messages.map(({ text }) => text), ["secret edit"]);
+  await until(t, timeline, ({ messages }) => messages[0].edited && !messages[0].changes);
+  await bob.client.close();
+  assert.deepEqual([stored.includes('"mls"'), stored.includes("secret"), readFileSync(bob.path).includes("secret message")], [true, false, false]);
 });
 
 test("a reader whom the backend adds gets nothing until they are approved", async (t) => {

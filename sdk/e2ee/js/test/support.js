@@ -20,15 +20,15 @@ let serial = 0;
 /** Names that no other test has. */
 export const names = (...stems) => stems.map((stem) => `${stem}${++serial}`);
 
-export function connect(t, token) {
-  const client = new Client({ url: server.url, token });
+export function connect(t, token, options) {
+  const client = new Client({ url: server.url, token, ...options });
   t.after(() => client.close());
   return client;
 }
 
 /** A user's device, with its `client` and the `path` of its store. The same `label` opens the same store. */
-export async function device(t, user, { label = "first", wrap = (store) => store, ...options } = {}) {
-  const [client, path] = [connect(t, `demo:${user}`), join(folder, `${user}-${label}`)];
+export async function device(t, user, { label = "first", wrap = (store) => store, clientOptions, ...options } = {}) {
+  const [client, path] = [connect(t, `demo:${user}`, clientOptions), join(folder, `${user}-${label}`)];
   return Object.assign(await encryption(client, { store: wrap(sqliteStore(path)), ...options }), { client, path, user });
 }
 

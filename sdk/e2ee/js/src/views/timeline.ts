@@ -5,9 +5,18 @@ import type { Port, PortEvent } from "../port.js";
 import { type Content, type Texts, toDraft } from "../texts.js";
 import { DecryptedView } from "./decrypted.js";
 
+/** The failed drafts whose retries are being stored. */
+const retrying = new WeakSet<Draft>();
+
 function withText(content: Content): Content & { text: string } {
   const text = typeof content.body === "object" ? (content.body as { text?: Json } | null)?.text : content.body;
   return { ...content, text: typeof text === "string" ? text : "" };
+}
+
+/** Shows an edit that the message does not include yet. */
+function withEdit(message: Message, { id, status, error, body }: Message): Message {
+  const change = { id, method: "edit", status: status === "failed" ? status : "pending", error } as const;
+  return { ...message, ...(status !== "failed" && !message.erased && withText({ body })), changes: [...(message.changes ?? []), change] };
 }
 
 /** The current messages of an encrypted room or of one of its threads, with the methods of a `Timeline`. */
@@ -43,12 +52,15 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
 
   /** Removes a failed message, or a pending one that is not encrypted yet. Returns whether it did. */
   async cancel(id: string): Promise<boolean> {
-    return this.port.discard(id) || (await this.#timeline.cancel(id)) ? true : this.port.run({ cancel: id });
+    return (await this.port.discard(id)) || (await this.#timeline.cancel(id)) || this.port.run({ cancel: id });
   }
 
   async retry(id: string): Promise<void> {
-    const draft = this.port.discard(id);
-    if (draft) return void (await this.#queue(draft));
+    const draft = this.port.failed.get(id)?.draft;
+    if (draft && !retrying.has(draft)) {
+      retrying.add(draft);
+      await this.#queue(draft).then(() => this.port.discard(id)).finally(() => retrying.delete(draft));
+    }
 
     // Reactions and erasures are in the client's outbox. A message or an edit there would be plain text.
     const method = this.#client.failed.find(({ entry }) => entry.id === id)?.entry.method;
@@ -81,7 +93,7 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
   protected override start(signal: AbortSignal): void {
     super.start(signal);
     this.#own.clear();
-    for (const [id, { draft, error }] of this.port.failed) this.#add(id, draft, { status: "failed", error });
+    for (const [id, { draft, error }] of this.port.failed) this.#add(id, draft, { status: "failed", error: toError(error) });
     for (const [id, draft] of this.port.pending) this.#add(id, draft);
     // Without the subscription, the device reads the entries itself.
     this.#offerEntries(signal).catch(() => {});
@@ -116,8 +128,21 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
   /** An acknowledged message stays until the timeline has reached it, so that it never disappears in between. */
   protected override complete(value: TimelineValue & ViewStatus): TimelineValue & ViewStatus {
     const latest = BigInt(value.messages.at(-1)?.time ?? 0);
-    for (const [id, { message: { time } }] of this.#own) if (time && ((value.hasNewer && this.#jumps === 0) || value.error || BigInt(time) <= latest)) this.#own.delete(id);
-    return { ...value, messages: [...value.messages, ...[...this.#own.values()].map((item) => item.message)] };
+    const messages = [...value.messages];
+    for (const [id, { draft, message }] of this.#own) {
+      const { time, seq, parent } = message;
+      if (draft.is_edit) {
+        const index = value.messages.findIndex((row) => row.seq === parent);
+        const row = messages[index];
+        if (seq && (!row || row.erased || Number(row.edited?.seq) >= Number(seq))) this.#own.delete(id);
+        else if (row) messages[index] = withEdit(row, message);
+      } else if (time && ((value.hasNewer && this.#jumps === 0) || value.error || BigInt(time) <= latest)) {
+        this.#own.delete(id);
+      } else {
+        messages.push(message);
+      }
+    }
+    return { ...value, messages };
   }
 
   async #offerEntries(signal: AbortSignal): Promise<void> {
@@ -127,7 +152,7 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
   }
 
   #queue(draft: Draft): Promise<string> {
-    if (this.#timeline.current.hasNewer) {
+    if (this.#timeline.current.hasNewer && !draft.is_edit) {
       this.#jumps++;
       // If the read fails, `hasNewer` still leads to the message.
       void this.jumpTo("end").catch(() => {}).then(() => this.#jumps--);
@@ -142,7 +167,8 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
 
   #add(id: string, draft: Draft, outcome?: Partial<Message>): void {
     const { room, body, parent, is_edit } = draft;
-    if (room !== this.room || !body || is_edit || (this.#thread ?? parent) !== parent || (parent && !this.#hasReplies)) return;
+    const isListed = (this.#thread ?? parent) === parent && (!parent || this.#hasReplies);
+    if (room !== this.room || !body || !(is_edit || isListed)) return;
     const content = { ...withText({ body: JSON.parse(body) as Json }), parent: parent ? String(parent) : undefined };
     const message: Message = { id, status: "pending", author: this.#client.user!, ...content, erased: false, blocked: false, reactions: [], replies: 0 };
     this.#own.set(id, { draft, message: { ...message, ...outcome } });
