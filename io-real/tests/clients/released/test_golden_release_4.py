@@ -38,3 +38,20 @@ def test_a_restored_copy_waits_and_passes_on_an_erasure_that_has_expired(tmp_pat
         assert stale.bodies("world") == ["secret"]
         relaying.carry(call, stale)
         assert stale.bodies("world") == [None, "last"]
+
+
+def test_weighted_entries_replay_and_the_rows_of_texts_and_authors_are_found(tmp_path: Path) -> None:
+    recorded = unpack("texts", tmp_path, "0.1.3")
+    with Stored(tmp_path / "cluster", WRITTEN + HOUR) as site:
+        call = site.start().backend()
+        assert len(call("rooms", "u0", consistency="linearizable")["rooms"]) == recorded["crowds"]
+        info = call("room_info", room="titled")
+        assert (info["title"], info["meta"]) == (recorded["title"], recorded["meta"])
+
+        # Eve is no member of `visited`, so only her author row leads to that room.
+        assert site["a"].metric("unindexed_rooms") == 0
+        assert call.bodies("visited") == ["by a visitor"]
+        call("user_delete", user="eve", erase=True)
+        call.await_deletion("eve")
+        assert call.bodies("visited") == [None]
+        assert not call("room_info", room="titled").get("title")
