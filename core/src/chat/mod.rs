@@ -17,6 +17,7 @@ mod checkpoint;
 mod commands;
 mod entries;
 mod erasure_body;
+mod eviction;
 pub mod export;
 mod fence;
 mod fetch;

@@ -69,14 +69,14 @@ fn numbers(range: std::ops::RangeInclusive<u64>) -> Vec<String> {
     range.map(|number| number.to_string()).collect()
 }
 
-pub(crate) fn references(cluster: &Cluster, at: usize) -> Vec<BlockRef> {
+pub(super) fn references(cluster: &Cluster, at: usize) -> Vec<BlockRef> {
     let mut all = Vec::new();
     cluster.replica(at).machine().forest().references_from(1, 1_024, &mut all);
     all
 }
 
 /// Damages a block in a file, or undoes that.
-pub(crate) fn flip_bit(cluster: &mut Cluster, at: usize, block: &BlockRef) {
+pub(super) fn flip_bit(cluster: &mut Cluster, at: usize, block: &BlockRef) {
     let offset = usize::try_from(cluster.config.layout.grid().offset_of(block.address)).unwrap();
     cluster.io[at].disk[offset + 40] ^= 4;
 }

@@ -276,7 +276,7 @@ impl World<'_> {
                     if self.has_agents() || self.region.is_some() {
                         replica.identify_history();
                     }
-                    if let Some(budget) = &self.cache_budget {
+                    if let Some(budget) = &self.tuning.cache_budget {
                         replica.cache_within(budget.clone());
                     }
                     replica.set_least_weight(self.sample_weight(&seed));

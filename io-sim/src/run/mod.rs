@@ -87,8 +87,8 @@ impl Simulation {
         let (recipe, (drawn, cluster)) = (&self.recipe, self.configure());
         let mut world = World::with_cluster(drawn, cluster, recipe.dice, observer);
         world.client_observer = clients;
-        world.cache_budget = crate::world::caches::sample_budget(recipe);
-        world.is_sampled = true;
+        world.tuning.cache_budget = crate::world::caches::sample_budget(recipe);
+        world.tuning.is_sampled = true;
         world.add_planned_views(recipe);
         world.add_applications(self, application);
         world.add_relays(recipe);

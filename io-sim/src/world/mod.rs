@@ -164,9 +164,7 @@ pub struct World<'a> {
     /// Present in runs with signed links.
     pub(crate) links: Option<Links>,
     pub(crate) pacing: pacing::Pacing,
-    pub(crate) cache_budget: Option<tigerchat_core::vsr::CacheBudget>,
-    /// Whether the run comes from a seed, and not from a scenario or a test.
-    pub(crate) is_sampled: bool,
+    pub(crate) tuning: tuning::Tuning,
     pub users: Users,
     pub(crate) connections: Connections,
     /// The random stream for faults and scheduling.
@@ -272,8 +270,7 @@ impl<'a> World<'a> {
             now: Instant(0),
             users: Users::sample(&drawn, seed, setup.is_some()),
             pacing: pacing::Pacing::sample(&drawn, seed),
-            cache_budget: None,
-            is_sampled: false,
+            tuning: tuning::Tuning::default(),
             crash_points: CrashPoints::default(),
             connections: Connections::new(drawn.own_lines.then(|| Random::new(seed, "connections", 0))),
             drawn,

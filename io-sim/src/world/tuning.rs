@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use tigerchat_core::chat::{Chat, Limits};
+use tigerchat_core::vsr::CacheBudget;
 
 use super::World;
 
@@ -14,10 +15,18 @@ thread_local! {
     pub(super) static IS_IN_TURN: Cell<bool> = const { Cell::new(false) };
 }
 
+#[derive(Default)]
+pub(crate) struct Tuning {
+    /// Whether the run comes from a seed, and not from a scenario or a test.
+    pub(crate) is_sampled: bool,
+    /// The budget that all replicas of the run share.
+    pub(crate) cache_budget: Option<CacheBudget>,
+}
+
 impl World<'_> {
     /// Scripts and counts of IO rely on the usual timing.
     fn varies_timing(&self) -> bool {
-        self.is_sampled && self.drawn.drill.is_none() && !self.drawn.is_large()
+        self.tuning.is_sampled && self.drawn.drill.is_none() && !self.drawn.is_large()
     }
 
     /// A state machine that evicts its rooms, packs them, or does neither.

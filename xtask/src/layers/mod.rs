@@ -43,7 +43,7 @@ const CHAT: Order = &[
     &["mod"],
     &["commands", "queries", "shape", "time_reset", "export", "lost"],
     &["fetch"],
-    &["global"],
+    &["eviction", "global"],
     &["people"],
     &["tasks"],
     &["misses"],

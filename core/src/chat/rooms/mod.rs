@@ -3,7 +3,6 @@
 pub(super) mod create;
 mod delete;
 pub(super) mod direct;
-mod idle;
 mod quotes;
 mod reports;
 mod settings;

@@ -159,7 +159,15 @@ impl PackedRows {
 
     pub(super) fn evict(&mut self, row: u32, stub: &[u8]) {
         self.load(row, stub);
-        group_mut(&mut self.groups, row).evicted |= bit_of(row);
+        let group = group_mut(&mut self.groups, row);
+        group.evicted |= bit_of(row);
+
+        if group.evicted == u32::MAX {
+            // No write is expected that the spare capacity would serve.
+            self.memory -= group.bytes.capacity();
+            group.bytes.shrink_to_fit();
+            self.memory += group.bytes.capacity();
+        }
     }
 
     /// Sets a row to what a block has, which does not count as a write.
@@ -286,9 +294,9 @@ fn encode(row: &[u8], is_verbatim: bool, out: &mut Vec<u8>) {
 /// Fills `out` with the start of a result of [`encode`].
 fn decode(bytes: &[u8], is_verbatim: bool, out: &mut [u8]) {
     if is_verbatim && !bytes.is_empty() {
-        out.copy_from_slice(&bytes[..out.len()])
+        out.copy_from_slice(&bytes[..out.len()]);
     } else {
-        unpack(bytes, out)
+        unpack(bytes, out);
     }
 }
 

@@ -66,7 +66,7 @@ impl Peer {
         // A peer queues its observations instead. The closure has no size, so nothing is leaked.
         let observer = Box::leak(Box::new(|_: &Observation| ControlFlow::Continue(())));
         let mut world = World::new(drawn, random.u64(), observer);
-        world.is_sampled = true;
+        world.tuning.is_sampled = true;
         world.pacing = Pacing::of_servers();
         world.processes.iter_mut().for_each(|it| it.skew.step(now.since(Instant(0)), false));
 

@@ -9,10 +9,10 @@ use tigerchat_core::machine::Machine as _;
 use tigerchat_core::store::layout::Layout;
 use tigerchat_core::types::RELEASE;
 
-use super::changes::Consumer;
-use super::purges::{SECRET, TIME_MS, holders};
-use super::{restart_from_checkpoint, run_release};
-use crate::storage::grid::{flip_bit, references};
+use super::grid::{flip_bit, references};
+use crate::rooms::changes::Consumer;
+use crate::rooms::purges::{SECRET, TIME_MS, holders};
+use crate::rooms::{restart_from_checkpoint, run_release};
 use crate::support::cluster::Cluster;
 use crate::support::gateway::Harness;
 use crate::support::users::User;

@@ -6,10 +6,10 @@
 
 use core::ops::Range;
 
-use crate::chat::ids::RoomId;
-use crate::chat::retention::SWEEP_STEPS;
-use crate::chat::state::{Chat, Step};
-use crate::chat::tables::{self, GlobalRow, Row as _};
+use super::ids::RoomId;
+use super::retention::SWEEP_STEPS;
+use super::state::{Chat, Step};
+use super::tables::{self, GlobalRow, Row as _};
 use crate::shard::map::SYSTEM;
 use crate::store::pages::eviction::ROOM_USED;
 use crate::types::TenantId;
@@ -37,7 +37,7 @@ impl Chat {
     }
 
     /// Evicts the rooms in these slots that have not been used since the previous call.
-    pub(in crate::chat) fn evict_rooms(&mut self, slots: Range<u32>) {
+    pub(super) fn evict_rooms(&mut self, slots: Range<u32>) {
         // The work that follows an upgrade reads rooms outside of trials.
         if !self.rules().packed_rooms || self.migrates() || self.unindexed_rooms() > 0 {
             return;
@@ -66,7 +66,7 @@ impl Chat {
     }
 
     /// Requires the next queued rooms. Returns whether none is left.
-    pub(in crate::chat) fn require_queued_rooms(&mut self) -> bool {
+    pub(super) fn require_queued_rooms(&mut self) -> bool {
         let queue = &mut self.prefetched.queued_rooms;
         while queue.pop_if(|id| !tables::has_evicted_rows(&self.forest, *id)).is_some() {}
 
@@ -109,7 +109,7 @@ impl Chat {
     }
 
     /// Requires the rooms of the entry's orders and planned steps.
-    pub(in crate::chat) fn require_rooms_of_entry(&mut self) {
+    pub(super) fn require_rooms_of_entry(&mut self) {
         if self.visits.is_all {
             self.queue_rooms(0..u32::MAX, &|_, _| true);
         }
@@ -142,7 +142,7 @@ impl Chat {
     }
 
     /// Requires the rooms that a command visits apart from those that it names.
-    pub(in crate::chat) fn require_rooms_of_command(&mut self, action: &Action<'_>) {
+    pub(super) fn require_rooms_of_command(&mut self, action: &Action<'_>) {
         match *action {
             // The two limits cut independently, so this also covers several changes in one entry.
             Action::Plain(Command::Retain(ref retain))
@@ -160,7 +160,7 @@ impl Chat {
     }
 
     /// Requires the rooms that retention's hand may cut. It advances once for a command, and twice for a request.
-    pub(in crate::chat) fn require_rooms_of_hand(&mut self, commands: u32) {
+    pub(super) fn require_rooms_of_hand(&mut self, commands: u32) {
         let start = self.retention.hand % self.rooms.len();
         let end = start + SWEEP_STEPS * (commands + 2 * self.visits.requests);
         self.queue_expiring(start..end);
