@@ -1,0 +1,53 @@
+// Users' text.
+//
+// Invariant: it becomes only text nodes, and links to http and https addresses.
+import type { ReactNode } from "react";
+import type { Message } from "tigerchat";
+import { attachmentsOf } from "tigerchat/attachments";
+import type { Texts } from "../texts.js";
+
+const MENTIONS_MAX = 50;
+/** User ids from identity providers have `|`, `:` and `@`. No match is longer than a valid name. */
+const MENTION = /(?<!\S)@[\p{L}\p{N}_.|:@+-]{0,60}[\p{L}\p{N}]/gu;
+const MARKUP = new RegExp(`(${/`[^`\n]+`|\bhttps?:\/\/[\x21-\x7e]*[\w/=#-]/.source}|${MENTION.source})`, "u");
+
+/** The name that mentions all members. */
+export const EVERYONE = "room";
+
+type Content = Partial<Pick<Message, "erased" | "blocked" | "unreadable">> & { body?: unknown };
+
+export function mentionsIn(text: string): string[] {
+  return [...new Set(text.match(MENTION))].slice(0, MENTIONS_MAX).map((mention) => mention.slice(1));
+}
+
+/** What stands in place of a body that is not shown. */
+export function coverOf({ erased, blocked, unreadable }: Content, texts: Texts): string | undefined {
+  if (erased) return texts.erased;
+  return blocked ? texts.blocked : unreadable && texts.unreadable[unreadable];
+}
+
+/** A body without text or files is shown as JSON. */
+export function textOf({ body }: Content): string {
+  const text = typeof body === "string" ? body : (body as { text?: unknown } | null | undefined)?.text;
+  if (typeof text === "string") return text;
+  return attachmentsOf(body).length > 0 ? "" : (JSON.stringify(body) ?? "");
+}
+
+/** The text, followed by the names of the files. */
+export function summaryOf(content: Content, texts: Texts): string {
+  return coverOf(content, texts) ?? [textOf(content), ...attachmentsOf(content.body).map(({ name }) => name)].filter(Boolean).join(", ");
+}
+
+export function dateOf(nanoseconds: string): Date {
+  return new Date(Number(nanoseconds.slice(0, -6)));
+}
+
+/** Text with its web addresses as links, its `code` as code, and its mentions marked. */
+export function richText(text: string): ReactNode[] {
+  return text.split(MARKUP).map((part, index) => {
+    if (index % 2 === 0) return part;
+    if (part.startsWith("@")) return <bdi key={index} className="tc-mention">{part}</bdi>;
+    if (part.startsWith("`")) return <code key={index} dir="ltr">{part.slice(1, -1)}</code>;
+    return <a key={index} dir="ltr" href={part} target="_blank" rel="noopener noreferrer">{part}</a>;
+  });
+}

@@ -1,0 +1,13 @@
+"use client";
+export { Dialog, type DialogProps, Field } from "./base/dialog.js";
+export { Avatar } from "./base/people.js";
+export { Chat, type ChatProps } from "./chat.js";
+export { Composer, type ComposerProps } from "./composer/composer.js";
+export { type ChatActions, useChatActions } from "./context.js";
+export { MessageList, type MessageListProps } from "./messages/list.js";
+export { ThreadPanel, type ThreadPanelProps } from "./panel.js";
+export type { PartProps, Parts } from "./parts.js";
+export { RoomList, type RoomListProps } from "./rooms/list.js";
+export { ChatRoot, type ChatRootProps } from "./root.js";
+export { SearchBox, type SearchBoxProps } from "./search.js";
+export { defaultTexts, type Texts } from "./texts.js";

@@ -1,0 +1,42 @@
+// Writes that the server has refused. They stay until the user retries or discards them.
+import type { ReactElement } from "react";
+import { useFailed } from "../../hooks.js";
+import { Dialog } from "../base/dialog.js";
+import { RoomLabel } from "../base/people.js";
+import { summaryOf } from "../base/text.js";
+import { useUi } from "../context.js";
+
+export interface Outbox {
+  retry: (id: string) => Promise<unknown>;
+  cancel: (id: string) => Promise<boolean>;
+}
+
+export function Failure({ id, error, retry, cancel }: { id: string; error: Error } & Outbox): ReactElement {
+  const { texts, attempt } = useUi();
+  return (
+    <div className="tc-failure">
+      {texts.notSent(texts.error(error))}
+      <button type="button" className="tc-link" onClick={() => attempt(retry(id))}>{texts.retry}</button>
+      <button type="button" className="tc-link" onClick={() => attempt(cancel(id))}>{texts.discard}</button>
+    </div>
+  );
+}
+
+/** The failures of all rooms, also of rooms that the user can no longer open. */
+export function FailuresDialog(): ReactElement {
+  const { texts } = useUi();
+  const { failed, retry, cancel } = useFailed();
+  return (
+    <Dialog title={texts.unsentTitle} className="tc-wide">
+      <ul className="tc-failures">
+        {failed.map(({ entry: { id, params }, error }) => (
+          <li key={id}>
+            <small><bdi><RoomLabel room={params.room} /></bdi></small>
+            <p className="tc-excerpt" dir="auto">{"body" in params ? summaryOf(params, texts) : "emoji" in params ? params.emoji : texts.erase}</p>
+            <Failure id={id} error={error} retry={retry} cancel={cancel} />
+          </li>
+        ))}
+      </ul>
+    </Dialog>
+  );
+}

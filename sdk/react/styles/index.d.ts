@@ -1,0 +1,2 @@
+// Lets TypeScript resolve `import "tigerchat-react/ui.css"`.
+export {};
