@@ -85,7 +85,7 @@ async function openSeeded(t, options) {
   await (seeded ??= seed());
   const page = await open(await profile(t, options), "ada", "general");
   await page.locator("#replicas li").first().waitFor({ state: "attached" });
-  await page.locator("#directs .badge").waitFor({ state: "attached" });
+  await page.locator('[aria-label="cy, 1 unread"]').waitFor({ state: "attached" });
   await page.evaluate(axe.source);
   return page;
 }
@@ -105,7 +105,7 @@ async function audit(page, name) {
 test("a desktop has no accessibility violations, light or dark", async (t) => {
   const page = await openSeeded(t);
   await audit(page, "desktop");
-  await button(page, "2 replies").click();
+  await button(page, /^2 replies/).click();
   await audit(page, "thread");
   await button(page, "Join or create a room").click();
   await audit(page, "new-room");
@@ -114,7 +114,7 @@ test("a desktop has no accessibility violations, light or dark", async (t) => {
 test("a phone shows one column at a time, without violations or overflow", async (t) => {
   const page = await openSeeded(t, { viewport: { width: 375, height: 740 }, hasTouch: true, isMobile: true });
   await audit(page, "phone");
-  await message(page, "staging").locator(".text").tap();
+  await message(page, "staging").locator(".tc-text").tap();
   await button(message(page, "staging"), "Reply in thread").tap();
   await audit(page, "phone-thread");
   await button(page, "Close this panel").tap();
@@ -123,6 +123,6 @@ test("a phone shows one column at a time, without violations or overflow", async
   await button(page, /^launch/).tap();
   await site.rpc("bob", "publish", { room: "launch", body: { text: "W".repeat(300) } });
   await message(page, "WWW").waitFor();
-  assert.deepEqual(await page.evaluate(() => [document.documentElement, document.querySelector("#log")].map(({ scrollWidth }) => scrollWidth)), [375, 375]);
-  assert.equal(await page.locator("#side").evaluate((side) => side.inert), true);
+  assert.deepEqual(await page.evaluate(() => [document.documentElement, document.querySelector(".tc-main .tc-log")].map(({ scrollWidth }) => scrollWidth)), [375, 375]);
+  assert.equal(await page.getByRole("navigation").isVisible(), false);
 });

@@ -38,7 +38,8 @@ export async function profile(t, options) {
 export async function open(context, name, room, { url } = site) {
   const page = await context.newPage();
   await page.goto(`${url}${name ? `?name=${name}` : ""}#${room}`);
-  await page.locator("#people [data-here]").first().waitFor({ state: "attached" });
+  await button(page, /^People: [1-9]/).waitFor();
+  await page.locator(".tc-titles p").waitFor();
   await page.getByText("Loading…").waitFor({ state: "detached" });
   return page;
 }
@@ -49,9 +50,16 @@ export const openUsers = (t, names, room) => Promise.all(names.map(async (name) 
 /** Puts a switch into the profile's WebSockets. `change` may rewrite or, by returning nothing, drop what the server sends. */
 export async function network(context) {
   const sockets = [];
+  let held;
   const control = {
     isUp: true,
     change: (frame) => frame,
+    /** Delays what the server sends until the result is called. */
+    hold() {
+      let release;
+      held = new Promise((resolve) => (release = resolve));
+      return release;
+    },
     cut() {
       control.isUp = false;
       return Promise.all(sockets.splice(0).map((socket) => socket.close({ code: 3001 })));
@@ -60,7 +68,8 @@ export async function network(context) {
   await context.routeWebSocket(/v1\/ws$/, (socket) => {
     if (!control.isUp) return socket.close({ code: 3003 });
     sockets.push(socket);
-    socket.connectToServer().onMessage((frame) => {
+    socket.connectToServer().onMessage(async (frame) => {
+      await held;
       const changed = control.change(frame);
       if (changed) socket.send(changed);
     });
@@ -68,14 +77,14 @@ export async function network(context) {
   return control;
 }
 
-export const state = (page, name) => page.locator(`#state[data-state=${name}]`).waitFor();
-export const message = (page, text, log = "#log") => page.locator(`${log} .message:not(.pending)`).filter({ hasText: text });
-export const pending = (page, text) => page.locator(".pending").filter({ hasText: text });
-export const texts = (page, log = "#log") => page.locator(`${log} .message:not(.pending) .text`).allTextContents();
+export const state = (page, name) => page.locator(`.tc-state[data-state=${name}]`).waitFor();
+export const message = (page, text, log = ".tc-main .tc-log") => page.locator(`${log} .tc-message:not(.tc-pending)`).filter({ hasText: text });
+export const pending = (page, text) => page.locator(".tc-pending").filter({ hasText: text });
+export const texts = (page, log = ".tc-main .tc-log") => page.locator(`${log} .tc-message:not(.tc-pending) .tc-text`).allTextContents();
 export const button = (within, name) => within.getByRole("button", { name, exact: typeof name === "string" });
 export const picture = (page, name) => PICTURES && page.screenshot({ path: join(PICTURES, `${name}.png`) });
 
-export async function type(page, text, box = "#text") {
+export async function type(page, text, box = ".tc-main textarea") {
   await page.locator(box).fill(text);
   await page.keyboard.press("Enter");
 }

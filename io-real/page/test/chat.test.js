@@ -1,32 +1,33 @@
 // The chat page's features, as people use them.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { button, message, open, openUsers, pending, picture, profile, send, site, state, texts, type, useTool } from "./browser.js";
+import { restingTop } from "../../../sdk/react/test/ui/scrolling.js";
+import { button, message, network, open, openUsers, pending, picture, profile, send, site, state, texts, type, useTool } from "./browser.js";
 import { startSite } from "./site.js";
 
 test("two windows have their own names, see each other type, and get text as text", async (t) => {
   const context = await profile(t);
   const first = await open(context, "", "hello");
   const [second] = await Promise.all([context.waitForEvent("page"), first.getByRole("link", { name: "Open a second user" }).click()]);
-  await first.locator("#people [data-here]").nth(1).waitFor();
+  await first.locator(".tc-people [data-here]").nth(1).waitFor();
   const name = await second.locator("#name").inputValue();
   assert.notEqual(await first.locator("#name").inputValue(), name);
 
   const markup = '<img src=x onerror="throw 1"> & javascript:alert(1) 🐯 http://127.0.0.1/a?b="c';
-  await second.locator("#text").fill(markup);
+  await second.locator(".tc-main textarea").fill(markup);
   await first.getByText(`${name} is typing`).waitFor();
   await second.keyboard.press("Enter");
   await message(first, markup).waitFor();
-  assert.equal(await first.locator("#typing").textContent(), "");
-  assert.equal(await first.locator("#announcer").textContent(), `${name}: ${markup}`);
+  assert.equal(await first.locator(".tc-typing").textContent(), "");
+  assert.equal(await first.locator(".tc-announcer").textContent(), `${name}: ${markup}`);
   for (const body of [null, { text: 7 }]) await site.rpc("<b>cy</b>", "publish", { room: "hello", body });
   await message(first, "null").waitFor();
   await message(first, "text").waitFor();
   assert.deepEqual(await texts(first), [markup, "null", '{"text":7}']);
-  assert.deepEqual([await first.locator("#log img, #log b").count(), await first.locator("#log a").count()], [0, 1]);
+  assert.deepEqual([await first.locator(".tc-main .tc-log img, .tc-main .tc-log b").count(), await first.locator(".tc-main .tc-log a").count()], [0, 1]);
 
   await second.close();
-  await first.locator(`#people [data-user="${name}"]:not([data-here])`).waitFor();
+  await first.locator(`.tc-people [data-user="${name}"]:not([data-here])`).waitFor();
 });
 
 test("edits, reactions, threads and erasures reach the other user, and survive a reload", async (t) => {
@@ -40,9 +41,9 @@ test("edits, reactions, threads and erasures reach the other user, and survive a
   await button(ada, "🎉 1").click();
   await button(bob, "🎉 2").click();
   await useTool(message(bob, "Lunch"), "Reply in thread");
-  await type(bob, "Yes", "#thread-text");
-  await button(ada, "1 reply").click();
-  await message(ada, "Yes", "#thread-log").waitFor();
+  await type(bob, "Yes", ".tc-thread textarea");
+  await button(ada, "1 reply, 1 unread").click();
+  await message(ada, "Yes", ".tc-thread .tc-log").waitFor();
   assert.equal(await button(message(bob, "a secret"), "Erase").count(), 0);
   await useTool(message(ada, "a secret"), "Erase");
   await button(ada.getByRole("dialog"), "Erase").click();
@@ -60,7 +61,7 @@ test("edits, reactions, threads and erasures reach the other user, and survive a
 
 test("a private room appears with a badge, is closed to others, and ends for a removed member", async (t) => {
   const [dee, eve] = await openUsers(t, ["dee", "eve"], "lobby");
-  await dee.locator("#text").fill("a draft");
+  await dee.locator(".tc-main textarea").fill("a draft");
   await button(dee, "Join or create a room").click();
   await dee.getByRole("dialog").getByLabel(/^Name/).fill("lobby");
   await dee.getByLabel("Create it as a private room").check();
@@ -77,7 +78,7 @@ test("a private room appears with a badge, is closed to others, and ends for a r
   assert.equal(await eve.title(), "(2) lobby · TigerChat");
   await button(eve, /^plans/).click();
   await button(eve, "plans, private").waitFor();
-  assert.deepEqual([await texts(eve), await eve.locator(".divider.new").count()], [["one", "two"], 1]);
+  assert.deepEqual([await texts(eve), await eve.locator(".tc-divider.tc-new").count()], [["one", "two"], 1]);
 
   await button(dee, "Remove eve").click();
   await button(dee.getByRole("dialog"), "Remove").click();
@@ -96,7 +97,7 @@ test("a private room appears with a badge, is closed to others, and ends for a r
 
   await dee.goBack();
   await dee.getByText("Open room").waitFor();
-  assert.deepEqual([await texts(dee), await dee.locator("#text").inputValue()], [[], "a draft"]);
+  assert.deepEqual([await texts(dee), await dee.locator(".tc-main textarea").inputValue()], [[], "a draft"]);
   await button(dee, /^plans/).click();
   await button(dee, "Delete room").click();
   await button(dee, "Delete").click();
@@ -110,19 +111,25 @@ test("scrollback keeps its place, verifies a message, and finds an old thread", 
   const all = Array.from({ length: 130 }, (_, index) => `message ${index + 1}.`);
   for (const text of all) await site.rpc("cy", "publish", { room, body: { text } });
   await site.rpc("cy", "publish", { room, parent: 1, body: { text: "a late reply" } });
-  const page = await open(await profile(t), "ada", room);
-  assert.deepEqual(await texts(page), [...all.slice(-49), "a late reply"]);
+  const context = await profile(t);
+  const net = await network(context);
+  const page = await open(context, "ada", room);
+  await message(page, "message 130.").waitFor();
 
-  const top = await message(page, "message 82.").evaluate((row) => {
-    row.parentElement.scrollTop = 0;
-    return row.nextElementSibling.getBoundingClientRect().top;
-  });
-  await message(page, "message 40.").waitFor();
-  assert.ok(Math.abs((await message(page, "message 83.").boundingBox()).y - top) < 2, "what was being read stays in place");
+  // The page above is held back until the list has come to rest at its start.
+  const release = net.hold();
+  await page.locator(".tc-main .tc-log").press("Home");
+  await page.locator(".tc-message:focus").waitFor();
+  const read = message(page, await page.locator(".tc-message:focus .tc-text").textContent());
+  const top = await restingTop(read);
+  release();
+  await page.waitForFunction(() => document.querySelector(".tc-main .tc-log").scrollTop > 1000);
+  assert.ok(Math.abs((await restingTop(read)) - top) < 2, "what was being read stays in place");
+
+  while (!(await message(page, "message 1.").isVisible())) await page.keyboard.press("Home");
+  await button(page, /^1 reply/).click();
+  await message(page, "a late reply", ".tc-thread .tc-log").waitFor();
   await button(page, "Latest messages").click();
-  await button(page, "Reply in an earlier thread").click();
-  await message(page, "a late reply", "#thread-log").waitFor();
-  assert.deepEqual(await texts(page), all);
   await button(page, "Verify entry 130").click();
   const { messages } = await site.rpc("cy", "history", { room, from: 130, limit: 1 });
   await page.getByRole("dialog").getByText(messages[0].chain).waitFor();
@@ -136,13 +143,13 @@ test("a refused message and a refused name are explained, and can be corrected",
   await pending(page, "11002").waitFor();
   await send(page, "shorter");
   await button(page, "Discard").click();
-  await page.locator(".pending").waitFor({ state: "detached" });
+  await page.locator(".tc-pending").waitFor({ state: "detached" });
 
   await type(page, "ü".repeat(128), "#name");
   await page.getByText(/255 bytes.*10005/).waitFor();
-  await state(page, "offline");
+  await state(page, "closed");
   await type(page, "Zoë of the North", "#name");
-  await page.locator('#people [data-here][data-user="Zoë-of-the-North"]').waitFor();
+  await page.locator('.tc-people [data-here][data-user="Zoë-of-the-North"]').waitFor();
   assert.equal(await (await open(context, "", "names")).locator("#name").inputValue(), "Zoë-of-the-North");
   await page.goto(`${site.url}#100%`);
   await page.getByText("13006").waitFor();
@@ -161,7 +168,7 @@ test("a global room opens outside its home, and shows a late message in the past
   const position = await carry(await carry());
   await eu.call("publish", { body: "first" });
   await page.goto(`${us.url}?name=ada#world`);
-  await page.locator("#people [data-here]").first().waitFor({ state: "attached" });
+  await page.locator(".tc-people [data-here]").first().waitFor({ state: "attached" });
   await send(page, "second");
   await carry(position);
   await message(page, "first").waitFor();

@@ -72,14 +72,14 @@ test("two users with two devices each chat across a failover, a reload and a rem
   await own.rpc("ada", "room_create", { room: "first", members: ["bob"], encrypted: true });
   const [ada, bob] = await Promise.all([device("ada", "first"), device("bob", "first")]);
   for (const page of [ada, bob]) await button(page, "Encryption").waitFor();
-  await ada.locator("#add-room").click();
+  await button(ada, "Join or create a room").click();
   const dialog = ada.getByRole("dialog");
   await dialog.getByLabel(/^Name/).fill("vault");
   await dialog.getByLabel("Create it as a private room").check();
   await dialog.getByLabel(/^Members/).fill("bob");
   await dialog.getByLabel("Encrypt it end to end").check();
   await button(ada, "Continue").click();
-  await ada.locator("#title").getByText("vault").waitFor();
+  await ada.locator("h1").getByText("vault").waitFor();
   await button(bob, /^vault/).click();
   await give(ada, "paste", `${SECRET}.png`, "image/png", await png(ada, 200));
   await uploaded(ada, 1);
@@ -133,5 +133,5 @@ test("without the package, an encrypted room says how to get it and takes no tex
   await site.rpc("ada", "room_create", { room: "locked", encrypted: true });
   const page = await open(await profile(t), "ada", "locked");
   await page.getByText("tigerchat dev --encryption").waitFor();
-  assert.equal(await page.locator("#compose[inert]").count(), 1);
+  assert.equal(await page.locator("textarea").count(), 0);
 });

@@ -38,7 +38,7 @@ test("two users exchange direct messages across a failover and a lost quorum", a
   const expected = ["Watch me kill the primary", "Still there?", "Never left", "This one waits", "And this one too"];
   for (const page of [ada, bob]) {
     await message(page, "And this one too").waitFor();
-    assert.deepEqual([await texts(page), await page.locator(".pending").count()], [expected, 0]);
+    assert.deepEqual([await texts(page), await page.locator(".tc-pending").count()], [expected, 0]);
   }
   assert.deepEqual(await committed("bob", decodeURIComponent(new URL(bob.url()).hash.slice(1))), expected);
   await button(ada, `Start replica ${second}`).click();
@@ -53,7 +53,7 @@ test("pending messages survive a reload, and two tabs that share them send each 
   await type(page, "its reply is lost");
   while ((await committed("cy", "outbox")).length === 0) await pending(page, "Sending").waitFor();
   await net.cut();
-  await state(page, "offline");
+  await state(page, "reconnecting");
   net.change = (frame) => frame;
   for (const text of ["offline 1", "regretted", "offline 2"]) await type(page, text);
   await button(pending(page, "regretted"), "Cancel").click();
@@ -117,7 +117,7 @@ test("when the cluster is replaced, the page starts over", async (t) => {
   await send(page, "in the old cluster");
   await site.replace();
   await message(page, "in the old cluster").waitFor({ state: "detached" });
-  await page.locator("#people [data-here]").waitFor();
+  await page.locator(".tc-people [data-here]").waitFor();
   await send(page, "in the new cluster");
   assert.deepEqual(await texts(page), ["in the new cluster"]);
 });

@@ -17,9 +17,9 @@ export function give(page, how, name, type, buffer) {
     const data = new DataTransfer();
     data.items.add(new File([new Uint8Array(bytes)], name, { type }));
     const event = how === "paste" ? new ClipboardEvent(how, { clipboardData: data, bubbles: true }) : new DragEvent(how, { dataTransfer: data, bubbles: true });
-    document.querySelector(how === "paste" ? "#text" : "#log").dispatchEvent(event);
+    document.querySelector(how === "paste" ? ".tc-main textarea" : ".tc-main .tc-log").dispatchEvent(event);
   }, [how, name, type, [...buffer]]);
 }
 
-export const uploaded = (page, count) => page.locator(".uploads li:not(:has(progress))").nth(count - 1).waitFor();
-export const widthOf = (row, index = 0) => row.locator(".file").nth(index).locator("img").evaluate((image) => image.naturalWidth);
+export const uploaded = (page, count) => page.locator(".tc-uploads li:not(:has(progress))").nth(count - 1).waitFor();
+export const widthOf = (row, index = 0) => row.locator(".tc-file").nth(index).locator("img").evaluate((image) => image.naturalWidth);

@@ -25,13 +25,13 @@ test("a pasted, a dropped and a chosen picture reach the other user, stay after 
   await message(bob, "three tigers").waitFor();
   assert.equal(await row.locator("img").count(), 3);
   await picture(bob, "pictures");
-  const [saved] = await Promise.all([bob.waitForEvent("download"), button(row, /pasted/).click()]);
+  const [saved] = await Promise.all([bob.waitForEvent("download"), button(row, /^pasted/).click()]);
   assert.deepEqual([saved.suggestedFilename(), readFileSync(await saved.path())], ["pasted.png", buffer]);
 
   await useTool(message(ada, "three tigers"), "Erase");
   await button(ada.getByRole("dialog"), "Erase").click();
   await message(bob, "was erased").waitFor();
-  assert.equal(await bob.locator("#log .file").count(), 0);
+  assert.equal(await bob.locator(".tc-main .tc-log .tc-file").count(), 0);
 });
 
 test("a page, a drawing and a changed file do not run or show, and an upload can be cancelled", async (t) => {
@@ -49,9 +49,9 @@ test("a page, a drawing and a changed file do not run or show, and an upload can
   await uploaded(ada, 3);
   await type(ada, "open these");
   await ada.getByText("This picture cannot be shown").waitFor();
-  for (const name of [/page/, /drawing/]) await Promise.all([ada.waitForEvent("download"), button(ada, name).click()]);
+  for (const name of [/^page/, /^drawing/]) await Promise.all([ada.waitForEvent("download"), button(ada, name).click()]);
   const types = ["image/png", "application/octet-stream", "application/octet-stream"];
-  assert.deepEqual(await ada.evaluate(() => [window.blobTypes, localStorage.getItem("ran"), document.querySelectorAll("#log img").length]), [types, null, 0]);
+  assert.deepEqual(await ada.evaluate(() => [window.blobTypes, localStorage.getItem("ran"), document.querySelectorAll(".tc-main .tc-log img").length]), [types, null, 0]);
 
   const [real, other] = [await png(ada, 10), await png(ada, 11)];
   await ada.route(STORE, (route) => (route.request().method() === "GET" ? route.fulfill({ body: other }) : route.fallback()));
@@ -69,5 +69,5 @@ test("a page, a drawing and a changed file do not run or show, and an upload can
   await Promise.all([ada.waitForEvent("requestfailed"), button(ada, "Remove slow.png").click()]);
   await type(ada, "without it");
   await message(ada, "without it").waitFor();
-  assert.deepEqual([await message(ada, "without it").locator(".file").count(), await ada.locator(".uploads li, .notice.bad").count()], [0, 0]);
+  assert.deepEqual([await message(ada, "without it").locator(".tc-file").count(), await ada.locator(".tc-uploads li, .tc-notice.tc-bad").count()], [0, 0]);
 });

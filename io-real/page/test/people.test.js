@@ -12,16 +12,16 @@ test("a display name, a mention and a read receipt reach the other user", async 
   await bob.getByLabel("Avatar").fill("🐯");
   await picture(bob, "account");
   await button(bob, "Save").click();
-  for (const page of [ada, bob]) await page.locator("#people").getByText("<b>Robert</b>").waitFor();
+  for (const page of [ada, bob]) await page.locator(".tc-people").getByText("<b>Robert</b>").waitFor();
 
   await button(ada, /^launch/).click();
   await ada.getByText("Private room · 2 members").waitFor();
-  await ada.locator("#text").fill("Ready, @rob");
+  await ada.locator(".tc-main textarea").fill("Ready, @rob");
   await picture(ada, "suggestion");
   for (const key of ["Tab", "Enter"]) await ada.keyboard.press(key);
   await message(ada, "Ready, @bob").waitFor();
   await button(bob, "launch, private, 1 unread, 1 mention").waitFor();
-  assert.equal(await ada.locator(".seen").count(), 0);
+  assert.equal(await ada.locator(".tc-seen").count(), 0);
   await picture(bob, "mentioned");
   await button(bob, /^launch/).click();
   await message(ada, "Seen by <b>Robert</b>").waitFor();
@@ -53,16 +53,16 @@ test("a user is reported, blocked and unblocked", async (t) => {
 
 test("a room is muted, hidden and brought back", async (t) => {
   const page = await open(await profile(t), "dee", "noisy");
-  const listed = (list) => button(page.locator(list), "noisy, muted");
-  await button(page, "Mute room").click();
-  await listed("#rooms").waitFor();
+  const listed = (list) => button(page.getByRole("list", { name: list, exact: true }), "noisy, muted");
+  await page.getByLabel("Notifications").selectOption("Nothing");
+  await listed("Rooms").waitFor();
   await button(page, "Hide room").click();
-  await listed("#rooms").waitFor({ state: "detached" });
+  await listed("Rooms").waitFor({ state: "detached" });
   await page.getByText("Hidden rooms").click();
-  await listed("#hidden").waitFor();
+  await listed("Hidden rooms").waitFor();
   await picture(page, "hidden");
   await button(page, "Unhide room").click();
-  await listed("#rooms").waitFor();
+  await listed("Rooms").waitFor();
 });
 
 test("an account is exported and deleted", async (t) => {
@@ -74,7 +74,7 @@ test("an account is exported and deleted", async (t) => {
   assert.deepEqual([rooms.map(({ room }) => room), entries.map(({ event }) => event.body.text)], [["general"], ["my words"]]);
   for (const name of ["Your account", "Delete my account", "Delete"]) await button(page, name).click();
   await page.getByText("Deleted fay, and erased 1 entry.").waitFor();
-  await page.locator('#people [data-here]:not([data-user="fay"])').waitFor();
+  await page.locator('.tc-people [data-here]:not([data-user="fay"])').waitFor();
   await message(page, "was erased").waitFor();
   assert.deepEqual(await texts(page), ["This message was erased."]);
   await picture(page, "deleted");

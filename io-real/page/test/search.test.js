@@ -63,7 +63,7 @@ test("a search marks its matches, pages, and jumps to an old message and into a 
   const page = await open(await profile(t), "ada", "general", own);
   const dialog = page.getByRole("dialog");
 
-  await type(page, "zebra", "#query");
+  await type(page, "zebra", ".tc-query");
   await button(dialog, "More").click();
   await dialog.getByText("25 messages").waitFor();
   await picture(page, "search");
@@ -71,19 +71,20 @@ test("a search marks its matches, pages, and jumps to an old message and into a 
   assert.deepEqual((await page.evaluate(() => window.axe.run("dialog"))).violations, []);
   await button(dialog, "Close").click();
 
-  for (const [query, match, log] of [["cafe", "Café", "#log"], ["oka*", "okapi", "#thread-log"]]) {
-    await type(page, query, "#query");
+  for (const [query, match, log] of [["cafe", "Café", ".tc-main .tc-log"], ["oka*", "okapi", ".tc-thread .tc-log"]]) {
+    await type(page, query, ".tc-query");
     assert.deepEqual([await dialog.locator("mark").textContent(), await dialog.locator("b").count()], [match, 0]);
     await dialog.locator("mark").click();
-    await page.locator(`${log} .message:focus`).filter({ hasText: match }).waitFor();
+    await page.locator(`${log} .tc-message:focus`).filter({ hasText: match }).waitFor();
     const y = await page.evaluate(() => document.activeElement.getBoundingClientRect().y);
-    assert.deepEqual([await page.locator("#title").textContent(), y > 0 && y < page.viewportSize().height], ["zoo", true]);
+    assert.deepEqual([await page.locator("h1").textContent(), y > 0 && y < page.viewportSize().height], ["zoo", true]);
   }
+  assert.equal((await own.rpc("ada", "room_info", { room: "zoo" })).unread, 112, "a jump marks nothing as read");
   await picture(page, "search-jump");
 });
 
 test("without the service, the search box says how to start it", async (t) => {
   const page = await open(await profile(t), "ada", "general");
-  await type(page, "anything", "#query");
+  await type(page, "anything", ".tc-query");
   await page.getByRole("dialog").getByText("tigerchat dev --search").waitFor();
 });

@@ -13,7 +13,7 @@ async function useDemoPage() {
   const errors = [];
   page.on("pageerror", (error) => errors.push(String(error)));
   await page.goto(demoPage);
-  await page.locator("#state[data-state=online]").waitFor();
+  await page.locator(".tc-state[data-state=connected]").waitFor();
   await page.locator("#name").fill("虎".repeat(86));
   await page.locator("#name").press("Enter");
   return { errors, notice: await page.getByText("255 bytes").textContent() };

@@ -1,7 +1,8 @@
 // The replicas of `tigerchat dev`, which a visitor can kill and start.
+import { useEffect, useState } from "react";
 import type { Client, Result } from "tigerchat";
-import type { Host } from "./host.js";
 
+const POLL_MS = 1000;
 const REQUEST_MS = 20_000;
 
 export interface Replica {
@@ -10,48 +11,42 @@ export interface Replica {
   primary: boolean;
 }
 
-export class Cluster {
-  replicas: Replica[] = [];
+export interface Cluster {
+  replicas: Replica[];
   status?: Result<"status">;
-  /** The replica that is being killed or started. */
-  changing?: number;
-  readonly #host: Host;
-  #isPolling = false;
-  #changes = 0;
+  hasQuorum: boolean;
+  /** A replica is being killed or started. */
+  isChanging: boolean;
+  toggle: (replica: Replica) => Promise<void>;
+}
 
-  constructor(host: Host) {
-    this.#host = host;
-  }
+export function useCluster(client: Client): Cluster {
+  const [replicas, setReplicas] = useState<Replica[]>([]);
+  const [status, setStatus] = useState<Result<"status">>();
+  const [isChanging, setChanging] = useState(false);
 
-  get hasQuorum(): boolean {
-    return this.replicas.length === 0 || this.replicas.filter(({ running }) => running).length * 2 > this.replicas.length;
-  }
-
-  async poll(client: Client): Promise<void> {
-    if (this.#isPolling || document.hidden || client.state.status !== "connected") return;
-    this.#isPolling = true;
-    const changes = this.#changes;
-    // The connection's state shows that the server is gone, so a failed poll needs no report.
-    const [replicas, status] = await Promise.allSettled([request("GET", ""), client.status()]);
-    if (replicas.status === "fulfilled" && changes === this.#changes) this.replicas = replicas.value;
-    if (status.status === "fulfilled") this.status = status.value;
-    this.#isPolling = false;
-    this.#host.changed();
-  }
-
-  async toggle({ id, running }: Replica): Promise<void> {
-    if (this.changing !== undefined) return;
-    this.changing = id;
-    this.#host.changed();
-    try {
-      this.replicas = await request("POST", `/${id}/${running ? "kill" : "start"}`);
-    } catch (error) {
-      this.#host.report(error);
+  // A change starts the polling again, because a poll in flight may be older than the change.
+  useEffect(() => {
+    let isCurrent = true;
+    async function poll(): Promise<void> {
+      for (; isCurrent; await new Promise((resolve) => setTimeout(resolve, POLL_MS))) {
+        if (document.hidden) continue;
+        // The connection's state shows that the server is gone, so a failed poll needs no report.
+        await Promise.allSettled([request("GET", "").then((polled) => isCurrent && setReplicas(polled)), client.status().then(setStatus)]);
+      }
     }
-    this.#changes++;
-    this.changing = undefined;
-    this.#host.changed();
+    void poll();
+    return () => void (isCurrent = false);
+  }, [client, isChanging]);
+
+  async function toggle({ id, running }: Replica): Promise<void> {
+    if (isChanging) return;
+    setChanging(true);
+    setReplicas(await request("POST", `/${id}/${running ? "kill" : "start"}`).finally(() => setChanging(false)));
   }
+
+  const hasQuorum = replicas.length === 0 || replicas.filter(({ running }) => running).length * 2 > replicas.length;
+  return { replicas, status, hasQuorum, isChanging, toggle };
 }
 
 async function request(method: string, path: string): Promise<Replica[]> {

@@ -1,5 +1,5 @@
 // The two regions side by side, and the switch for their link.
-import { byId, setText } from "dev-page/dom.js";
+import { byId, setText } from "./dom.js";
 import { Region } from "./region.js";
 
 interface Demo {

@@ -1,5 +1,5 @@
 // One region's panel, with its own client and timeline.
-import { button, h, setText, syncRows } from "dev-page/dom.js";
+import { button, h, setText, syncRows } from "./dom.js";
 import { Client, type Message, type Timeline } from "tigerchat";
 
 const LIKE = "👍";
