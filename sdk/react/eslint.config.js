@@ -7,7 +7,7 @@ export default defineConfig(
   { ignores: ["dist", "build"] },
   js.configs.recommended,
   { files: ["**/*.js"], languageOptions: { globals: globals.node } },
-  { files: ["test/**/*.{ts,tsx}"], extends: [typescript.configs.recommended] },
+  { files: ["test/**/*.ts"], extends: [typescript.configs.recommended] },
   {
     files: ["src/**/*.{ts,tsx}"],
     extends: [typescript.configs.recommendedTypeChecked],

@@ -12,6 +12,11 @@ import Short from "./Short";
 createRoot(document.getElementById("root")!).render(<StrictMode>{location.search ? <App /> : <Short />}</StrictMode>);`;
 const PAGE = '<!doctype html><meta charset="utf-8"><link rel="icon" href="data:,"><div id="root"></div><script type="module" src="/main.tsx"></script>';
 
+/** The examples of the components' page, as one module. */
+export function componentExamples(): string {
+  return [...readFileSync("../../docs/clients/components.md", "utf8").matchAll(/^```tsx\n(.*?)^```/gms)].map(([, code]) => code).join("");
+}
+
 /** Type-checks the example, and serves React's development build: only that has strict mode. */
 export async function serveExample(root: string, edge: string): Promise<ViteDevServer> {
   const npm = (cwd: string, ...flags: string[]): string => execFileSync("npm", [...flags, "--ignore-scripts", "--loglevel=error"], { cwd, encoding: "utf8" }).trim();
@@ -25,6 +30,7 @@ export async function serveExample(root: string, edge: string): Promise<ViteDevS
   for (const [name, readme] of Object.entries({ App: join(root, "node_modules/tigerchat-react/README.md"), Short: "../../README.md" })) {
     write(`${name}.tsx`, /^```tsx\n(.*?)^```/ms.exec(readFileSync(readme, "utf8"))![1]!.replace("http://localhost:7878", edge));
   }
+  write("Components.tsx", componentExamples());
   write("main.tsx", MAIN);
   write("index.html", PAGE);
   write("tsconfig.json", JSON.stringify({ compilerOptions: { strict: true, noEmit: true, jsx: "react-jsx", module: "preserve", target: "es2022", skipLibCheck: true } }));

@@ -51,7 +51,7 @@ export const defaultTexts = {
     private: "Only its members can read this room.",
     direct: "This is the start of your conversation. Nobody else can join it.",
   },
-  memberCount: (count: number, hasMore: boolean) => `${hasMore ? "Over " : ""}${plural(count, "member")}`,
+  memberCount: (count: number) => plural(count, "member"),
   encrypted: "End-to-end encrypted",
   locked: "This room is end-to-end encrypted",
   noKeys: "This device has no keys for it.",

@@ -1,7 +1,7 @@
 // A server, Chromium, and page.jsx with React's development build and the manual's examples.
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
@@ -10,6 +10,7 @@ import axe from "axe-core";
 import { buildSync } from "esbuild";
 import { type Browser, type BrowserContextOptions, chromium, type Locator, type Page } from "playwright-core";
 import { startDev } from "../../../js/test/dev-server.js";
+import { componentExamples } from "../project.js";
 
 const PAGE = `<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width"><title>Chat</title>
 <link rel="icon" href="data:,"><link rel="stylesheet" href="/page.css"><body style="margin:0"><main></main><script type="module" src="/page.js"></script>`;
@@ -20,8 +21,7 @@ let site: string;
 let browser: Browser;
 
 before(async () => {
-  const examples = [...readFileSync("../../docs/clients/components.md", "utf8").matchAll(/^```tsx\n(.*?)^```/gms)];
-  writeFileSync("build/manual.tsx", examples.map(([, code]) => code).join(""));
+  writeFileSync("build/manual.tsx", componentExamples());
   const alias = { manual: "./build/manual.tsx" };
   const { outputFiles } = buildSync({ entryPoints: ["test/ui/page.jsx"], alias, bundle: true, format: "esm", jsx: "automatic", tsconfigRaw: {}, outdir: "/", write: false });
 

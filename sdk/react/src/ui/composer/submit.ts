@@ -10,7 +10,8 @@ import type { Draft } from "./drafts.js";
 
 export function useCanMentionRoom(): boolean {
   const { client } = useUi();
-  return useScope().canModerate && client.features.includes("attention");
+  const { canModerate, isEncrypted } = useScope();
+  return canModerate && !isEncrypted && client.features.includes("attention");
 }
 
 export function useSubmit(draft: Draft, thread: string | undefined): () => void {

@@ -31,7 +31,7 @@ export function RoomDetails({ onSelect }: DetailsProps): ReactElement {
         {info && info.role !== "none" && (
           <Part name="RoomActions" props={{ room }}>
             <InboxSettings info={info} />
-            {info.kind !== "direct" && <Membership info={info} onSelect={onSelect} />}
+            {(info.kind !== "direct" || members.length > 2) && <Membership info={info} onSelect={onSelect} />}
           </Part>
         )}
       </div>

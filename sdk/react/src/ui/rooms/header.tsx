@@ -10,11 +10,11 @@ import { useScope, useScopeMembers } from "./scope.js";
 export function RoomHeader({ showsPeople, onTogglePeople }: { showsPeople: boolean; onTogglePeople: () => void }): ReactElement {
   const { texts } = useUi();
   const { room, info, isKnown, isEncrypted } = useScope();
-  const { members, hasMore } = useScopeMembers();
+  const members = useScopeMembers();
   const { count } = usePresence(room);
   const { status } = useConnectionState();
   const name = useRoomName(room, { ...useListing(room), ...info });
-  const size = name.kind !== "direct" && members.length > 0 && ` · ${texts.memberCount(members.length, hasMore)}`;
+  const size = name.kind !== "direct" && members.count > 0 && ` · ${texts.memberCount(members.count)}`;
 
   return (
     <>
