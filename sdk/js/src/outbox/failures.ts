@@ -31,6 +31,7 @@ export class Failures {
   readonly #onChange: () => void;
   /** By the entry's id, with the failures of other owners. */
   readonly #all = new Map<string, Failure>();
+  #order = 0;
 
   constructor(storage: Storage, owner: Owner, onChange: () => void) {
     this.#storage = storage;
@@ -51,23 +52,26 @@ export class Failures {
     return this.list.find(({ entry }) => entry.id === id);
   }
 
-  add(refused: OutboxEntry, error: TigerChatError, awaited: boolean): void {
+  /** Lists the failure once it is durable, so that no crash sends a message that the user saw fail. `onStored` returns whether to list it. */
+  add(refused: OutboxEntry, error: TigerChatError, awaited: boolean, onStored: () => boolean): Promise<void> {
     const { user, tenant } = this.#owner;
     const entry = { ...refused, user, tenant };
-    const order = (this.list.at(-1)?.order ?? 0) + 1;
-    this.#all.set(entry.id, { entry, error, awaited, order });
+    const order = ++this.#order;
 
     // The SDK's own error means that another tab has ended the entry, so the other tabs must not show it.
     const record: FailureRecord | undefined = error instanceof ServerError ? { user, tenant, entry, error: error.details, awaited, order } : undefined;
     const move = async (): Promise<void> => {
-      if (record && this.#storage.store.clientRecords) await this.#storage.put(KEY_PREFIX + entry.id, record);
+      if (record) await this.#storage.put(KEY_PREFIX + entry.id, record);
       await this.#storage.store.remove(entry.id);
     };
-    // If this fails, the next run sends the entry again.
-    this.#storage.run(move).catch(() => {});
-
-    this.update();
-    for (const old of this.list.filter((failure) => failure.awaited).slice(0, -AWAITED_MAX)) this.forget(old.entry.id);
+    const list = (): void => {
+      if (!onStored()) return;
+      this.#all.set(entry.id, { entry, error, awaited, order });
+      this.update();
+      for (const old of this.list.filter((failure) => failure.awaited).slice(0, -AWAITED_MAX)) this.forget(old.entry.id);
+    };
+    // If the store fails, the next run sends the entry again.
+    return this.#storage.run(move).then(list, list);
   }
 
   /** Resolves when the failure has left the store too. */
@@ -105,6 +109,7 @@ export class Failures {
     if (!value) return void this.#all.delete(key.slice(KEY_PREFIX.length));
 
     const { entry, error, awaited, order } = value as FailureRecord;
+    this.#order = Math.max(this.#order, order);
     this.#all.set(entry.id, { entry, error: new ServerError(error), awaited, order });
   }
 }

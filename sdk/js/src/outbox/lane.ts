@@ -22,6 +22,8 @@ export interface Item {
   rekeys: number;
   /** The attempts that may have been committed. */
   attempts: number;
+  /** Its final refusal, which is being stored. */
+  failure?: TigerChatError;
   cancelling?: boolean;
   /** For a read marker: on this link it moves to the head. On a later one, that would include unseen messages. */
   toHeadOn?: Link;

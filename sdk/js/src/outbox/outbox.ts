@@ -155,7 +155,7 @@ export class Outbox {
     if (this.failures.find(id)) return this.failures.remove(id).then(() => true);
 
     const item = [...this.#items].find(({ entry }) => entry.id === id);
-    if (!item?.stored || item.attempts > 0 || item.cancelling) return false;
+    if (!item?.stored || item.attempts > 0 || item.cancelling || item.failure) return false;
     item.cancelling = true;
     try {
       if (!(await this.#storage.run((store) => store.withdraw?.(id) ?? store.remove(id).then(() => true)))) return false;
@@ -276,17 +276,24 @@ export class Outbox {
 
   #finish(item: Item, outcome: Committed | TigerChatError): void {
     if (!this.#items.has(item)) return;
+    if (outcome instanceof Error && item.entry.method !== "read") return void this.#fail(item, outcome);
 
-    if (outcome instanceof Error && item.entry.method !== "read") {
+    // Another tab's attempt may have been refused.
+    this.failures.forget(item.entry.id);
+    this.#remove(item);
+    this.#report(item, outcome);
+  }
+
+  /** The item stays pending, outside its lane, until its failure is in the store. */
+  async #fail(item: Item, error: TigerChatError): Promise<void> {
+    item.failure = error;
+    this.#leaveLane(item)?.pump();
+    await this.failures.add(item.entry, error, item.awaited ?? false, () => {
       // The listeners of failures must not find the entry among the pending ones.
       item.stored = false;
-      this.failures.add(item.entry, outcome, item.awaited ?? false);
-    } else {
-      // Another tab's attempt may have been refused.
-      this.failures.forget(item.entry.id);
-      this.#remove(item);
-    }
-    this.#report(item, outcome);
+      return this.#items.has(item);
+    });
+    if (this.#items.has(item)) this.#report(item, error);
   }
 
   #remove({ entry }: Item): void {
@@ -303,21 +310,26 @@ export class Outbox {
 
   /** Takes the item out of memory, but not out of the store. */
   #release(item: Item, outcome?: Committed | TigerChatError): void {
-    const lane = this.#lanes.get(laneOf(item.entry));
+    const lane = this.#leaveLane(item);
     this.#items.delete(item);
-    lane?.items.delete(item);
-    if (lane?.items.size === 0) {
-      lane.stop();
-      this.#lanes.delete(laneOf(item.entry));
-    }
     if (outcome) item.settle?.(outcome);
     lane?.pump();
     if (this.#items.size + this.#early === 0) for (const resolve of this.#onEmpty.splice(0)) resolve();
   }
 
+  #leaveLane(item: Item): Lane | undefined {
+    const lane = this.#lanes.get(laneOf(item.entry));
+    lane?.items.delete(item);
+    if (lane?.items.size === 0) {
+      lane.stop();
+      this.#lanes.delete(laneOf(item.entry));
+    }
+    return lane;
+  }
+
   #onClosed(): void {
     const error = this.#closedError();
-    for (const item of this.#items) this.#release(item, error);
+    for (const item of this.#items) this.#release(item, item.failure ?? error);
     for (const resolve of this.#onEmpty.splice(0)) resolve();
   }
 
