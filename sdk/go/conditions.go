@@ -20,8 +20,6 @@ const (
 	// FeaturePeople means that the server has profiles, mentions, read receipts, blocks, reports, hidden and silenced
 	// rooms, and the export and deletion of users. Without it, these fail with [ErrUnsupported].
 	FeaturePeople = "people"
-	// FeatureAccounts means that the server marks deleted users, and leaves the reactions of blocked users out of pages.
-	FeatureAccounts = "accounts"
 	// FeatureAttention means thread markers, levels of notification, mentions of a room, and background subscriptions.
 	FeatureAttention = "attention"
 	// FeatureAccounts means marks of deleted users, the options of [DeleteOptions] beyond Erase, and [NewRoom.SkipBlocked].

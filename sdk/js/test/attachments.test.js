@@ -144,6 +144,22 @@ test("a forwarded picture is not transferred, and outlives its first message", a
   assert.equal(await (await download(bob, "general", copy, { preview: true })).text(), "small");
 });
 
+test("a file that is forwarded to another shard outlives its first room", async (t) => {
+  const sharded = await startDev("--shards", "2");
+  t.after(() => sharded.stop());
+  const ada = connect(t, "demo:ada", { url: sharded.url });
+  const rooms = new Map();
+  for (let number = 0; rooms.size < 2; number++) rooms.set((await ada.roomCreate(`r${number}`)).shard, `r${number}`);
+  const [first, second] = rooms.values();
+
+  const file = await upload(ada, first, new Blob(["original"]));
+  const { seq } = await ada.publish(first, "look", { attachments: [file] });
+  const copy = await forward(ada, { room: first, seq }, file, second, { onProgress: () => assert.fail("it is transferred") });
+  await ada.publish(second, "see", { attachments: [copy] });
+  await ada.roomDelete(first);
+  assert.equal(await (await download(ada, second, copy)).text(), "original");
+});
+
 test("a forward transfers the file if the server cannot copy", async (t) => {
   const { ada, file, seq } = await sendPicture(t, "older");
   const older = { call: (method, params) => ada.call(method === "forward" ? "unknown" : method, params) };

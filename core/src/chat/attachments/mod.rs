@@ -7,7 +7,6 @@
 pub mod comparison;
 mod delay;
 mod record;
-mod removal;
 mod returned;
 mod sweep;
 

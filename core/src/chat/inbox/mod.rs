@@ -142,17 +142,19 @@ pub(super) fn answer(
     }
 
     source.check()?;
-    put_rooms(chat, &shown, blocks, &mut page).inspect_err(|_| {
-        if !counts_blocks {
-            shown.iter().for_each(|room| room.add_blocks(chat, &mut needed));
-        }
-        needed.announce(blocks);
-    })?;
+    put_rooms(chat, &shown, blocks, &mut page).inspect_err(|_| announce_blocks(chat, &shown, blocks))?;
 
     page.set_numbers(totals);
     let more = (page.count as usize) < rooms.len();
     page.finish_both(more, patterns.is_some());
     Ok(())
+}
+
+/// Lets the blocks of the rooms' last messages be read together.
+fn announce_blocks(chat: &Chat, rooms: &[ShownRoom], blocks: &mut dyn Blocks) {
+    let mut needed = Needed::default();
+    rooms.iter().for_each(|room| room.add_blocks(chat, &mut needed));
+    needed.announce(blocks);
 }
 
 /// Lets the rooms' cache misses overlap: first those of their rows, which then locate their names.

@@ -6,6 +6,7 @@ pub(super) mod annotated;
 mod edits;
 pub(super) mod erase;
 
+mod file_removal;
 mod handshakes;
 mod merging;
 mod publish;
@@ -28,7 +29,7 @@ pub(crate) struct ReadAt {
 
 impl Chat {
     /// Checks the message of an edit or a reaction.
-    pub(super) fn target(&self, id: RoomId, seq: Seq, read_at: ReadAt) -> Result<MessageId, Refusal> {
+    fn target(&self, id: RoomId, seq: Seq, read_at: ReadAt) -> Result<MessageId, Refusal> {
         let room = self.room_row(id);
         let message = self.entry_at(id, seq);
 

@@ -81,7 +81,7 @@ impl Chat {
 
     /// Takes an erased reply out of its parent's count. The reply keeps its number.
     pub(in crate::chat) fn uncount_reply(&mut self, parent: MessageId) {
-        if self.rules().content && self.is_retained(parent) {
+        if self.rules().content {
             self.change_summary(parent, &mut |summary| summary.erased_replies += 1);
             self.flag_room(parent.room, HAS_THREADS);
         }

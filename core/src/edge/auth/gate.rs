@@ -59,6 +59,11 @@ pub(crate) fn authorize(auth: &Auth, user: User, command: &mut Command<'_>) -> R
         }
         _ => {}
     }
+    require_access(user, command)
+}
+
+/// Checks what the method table demands of the token.
+fn require_access(user: User, command: &Command<'_>) -> Result<User, Refusal> {
     let right = match command.method.row().access {
         Access::Any => return Ok(user),
         Access::Backend if user.is_admin => return Ok(user),

@@ -29,3 +29,15 @@ test("a member reads a file and the vector, and the server sees no name, type or
   await ada.erase(room, seq);
   await assert.rejects(ada.download(room, own, { seq }), { reason: "attachment_unknown" });
 });
+
+test("a preview is encrypted under a key of its own", async (t) => {
+  const { room, ada, bob } = await pair(t);
+  const file = await ada.upload(room, new Blob(["original"]), { preview: new Blob(["small"]) });
+  const plain = { ...file.preview, key: undefined };
+  assert.notEqual(file.preview.key, file.key);
+  await assert.rejects(ada.publish(room, "", { attachments: [{ ...file, preview: plain }] }), { reason: "invalid_argument" });
+
+  const { seq } = await ada.publish(room, "look", { attachments: [file] });
+  assert.equal(await (await bob.download(room, file, { seq, preview: true })).text(), "small");
+  assert.doesNotMatch(await (await download(bob.client, room, plain, { seq })).text(), /small/);
+});
