@@ -2,9 +2,9 @@
 
 use alloc::vec::Vec;
 
-use super::ignored::LastNoticed;
 use crate::chat::history::budget::{BlockBudget, or_partial};
 use crate::chat::ids::{Position, RoomId};
+use crate::chat::members::ignored::LastNoticed;
 use crate::chat::messages::annotated::Annotated;
 use crate::chat::rows::messages::Summary;
 use crate::chat::tables::{HAS_PARTS, number, records};

@@ -1,7 +1,6 @@
 //! The inbox: a user's rooms by their last message, with unread counts.
 
 mod hiding;
-mod ignored;
 mod last_message;
 pub(super) mod marker_counts;
 mod read_markers;

@@ -1,5 +1,7 @@
 //! The rows of a room's members, and of the users who are banned, muted or slowed down there.
 
+mod direct;
+pub(super) mod ignored;
 pub(super) mod listing;
 pub(super) mod roles_and_bans;
 mod slow_mode;

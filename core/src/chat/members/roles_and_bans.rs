@@ -2,10 +2,10 @@
 
 use alloc::vec::Vec;
 
+use super::direct::Turnover;
 use crate::chat::access::rights::Actor;
 use crate::chat::entries::Stored;
 use crate::chat::ids::RoomId;
-use crate::chat::rooms::direct::Turnover;
 use crate::chat::rows::global::Rank;
 use crate::chat::rows::members::{Guests, Member, ROSTER_STEP};
 use crate::chat::tables::records::as_reader;

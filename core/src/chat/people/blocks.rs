@@ -12,7 +12,7 @@ use crate::chat::rows::people::{BlockRow, id_key, person_key};
 use crate::chat::rows::{Claim, Note, Tag, tenant_of};
 use crate::chat::{Chat, NEVER_FULL, SECOND, Turn};
 use crate::errors::ErrorCode;
-use crate::store::rows::{Life, Source, concat};
+use crate::store::rows::{Life, Source};
 use crate::wire::people::direct::direct_ids;
 use crate::wire::people::{News, PersonEvent, PersonId, person_id};
 
@@ -160,22 +160,6 @@ impl Chat {
         for id in self.pair_rooms(blocker, user) {
             self.change_personal(id, user, feed, &|personal| personal.is_blocked = is_on);
         }
-    }
-
-    /// Passes the names and stamps of a user's blocks to `sink`, in order from the one after `after`.
-    pub(in crate::chat) fn scan_blocks(
-        &self,
-        source: &mut Source<'_>,
-        blocker: Person<'_>,
-        after: &str,
-        sink: &mut dyn FnMut(&str, u64) -> bool,
-    ) {
-        let prefix = person_key(Tag::Block, blocker, &[]);
-        let from = concat(&[after.as_bytes(), &[0]]);
-        source.scan(&self.forest, &prefix, &from, &mut |user, value| {
-            let BlockRow { is_on, stamp } = BlockRow::unpack(value);
-            !is_on || sink(core::str::from_utf8(user).unwrap_or_default(), stamp)
-        });
     }
 }
 

@@ -80,7 +80,7 @@ impl Chat {
         room: &NewRoom<'_>,
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
-        let NewRoom { kind, settings, members, regions, is_encrypted, .. } = *room;
+        let NewRoom { kind, settings, members, regions, is_encrypted, variant } = *room;
         let tenant = entry.tenant;
         let user = entry.user;
         let is_direct = kind == RoomKind::Direct;
@@ -88,7 +88,7 @@ impl Chat {
             return Err(ErrorCode::RoomNameInvalid.into());
         }
 
-        if is_direct && let Some(detour) = self.detour(turn, entry, existing, room)? {
+        if is_direct && let Some(detour) = self.detour(turn, entry, existing, members, variant)? {
             return Ok(detour.outcome(turn.outcome()));
         }
         if let Some(id) = existing {

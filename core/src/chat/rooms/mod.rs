@@ -2,7 +2,6 @@
 
 pub(super) mod create;
 mod delete;
-pub(super) mod direct;
 mod quotes;
 mod reports;
 mod settings;

@@ -140,6 +140,22 @@ impl Chat {
         self.block(source, blocker, user).is_on
     }
 
+    /// Passes the names and stamps of a user's blocks to `sink`, in order from the one after `after`.
+    pub(in crate::chat) fn scan_blocks(
+        &self,
+        source: &mut Source<'_>,
+        blocker: Person<'_>,
+        after: &str,
+        sink: &mut dyn FnMut(&str, u64) -> bool,
+    ) {
+        let prefix = person_key(Tag::Block, blocker, &[]);
+        let from = concat(&[after.as_bytes(), &[0]]);
+        source.scan(&self.forest, &prefix, &from, &mut |user, value| {
+            let BlockRow { is_on, stamp } = BlockRow::unpack(value);
+            !is_on || sink(core::str::from_utf8(user).unwrap_or_default(), stamp)
+        });
+    }
+
     pub(in crate::chat) fn personal(&self, source: &mut Source<'_>, id: RoomId, user: &str) -> Personal {
         decode_personal(&self.row_or_empty(source, &self.user_key(Tag::Personal, id, user)))
     }

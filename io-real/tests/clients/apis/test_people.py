@@ -7,7 +7,7 @@ import time
 import jwt
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from servers import BINARY, wait_until
+from servers import BINARY, PATIENCE, wait_until
 from transports import Rest
 
 SECRET, KEPT = "call 555-0100", "on the record"
@@ -28,6 +28,24 @@ def test_a_tenant_can_reserve_profiles_for_its_backend(serve):
     assert ada.request("PATCH", "/users/ada", {"name": "Admin"})[0] == 403
     backend("PATCH", "/users/ada", {"meta": [1]})
     assert ada("POST", "/user-lookups", {"users": ["ada"]})["users"] == [{"user": "ada", "name": "Ada", "meta": [1]}]
+
+
+def test_a_quote_outlasts_its_authors_erasure_but_not_the_operators(serve):
+    node = serve()
+    backend, ada = backend_of(node), Rest(node, node.tokens["ada"])
+    node.configure("[tenants.default]\nreport_quotes = true\n")
+    assert "reloaded" in node.reload()
+    ada("POST", "/rooms", {"room": "team"})
+    seq = ada.publish("team", SECRET, "1")
+    backend("POST", f"/rooms/team/messages/{seq}/reports", {"reason": "a threat"})
+
+    reports = "/rooms/@reports/messages?consistency=linearizable"
+    ada("DELETE", f"/rooms/team/messages/{seq}")
+    assert SECRET in str(backend("GET", reports))
+
+    config = node.folder.parent / "operator/tigerchat.toml"
+    subprocess.run([BINARY, "erase", "--room=team", f"--seq={seq}", "--config", config], check=True, timeout=PATIENCE)
+    assert SECRET not in str(backend("GET", reports))
 
 
 def test_a_deletion_survives_a_crash_and_leaves_text_only_in_an_immutable_room(cluster):

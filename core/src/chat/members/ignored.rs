@@ -118,7 +118,7 @@ impl Chat {
     }
 
     /// Fetches the ignored messages from an entry on.
-    pub(super) fn fetch_ignored(&self, source: &mut Source<'_>, from: MessageId) {
+    pub(in crate::chat) fn fetch_ignored(&self, source: &mut Source<'_>, from: MessageId) {
         if self.has_ignored(from.room) {
             source.cover(&self.forest, &room_prefix(from.room), &from.position.0.to_be_bytes(), usize::MAX);
         }
@@ -190,12 +190,17 @@ impl Chat {
         LastNoticed { position: Position(details.last_message.get()), time: details.last_time.get() }
     }
 
-    pub(super) fn last_noticed(&self, source: &mut Source<'_>, id: RoomId, user: &str) -> LastNoticed {
+    pub(in crate::chat) fn last_noticed(
+        &self,
+        source: &mut Source<'_>,
+        id: RoomId,
+        user: &str,
+    ) -> LastNoticed {
         self.noticed_until(source, id, user, self.last_message(id))
     }
 
     /// `message` itself, unless the user ignores it.
-    pub(super) fn noticed_until(
+    pub(in crate::chat) fn noticed_until(
         &self,
         source: &mut Source<'_>,
         id: RoomId,
@@ -213,7 +218,7 @@ impl Chat {
     }
 
     /// The number of messages after a marker that its user ignores.
-    pub(super) fn count_ignored(&self, marker: MessageId, user: &str) -> u64 {
+    pub(in crate::chat) fn count_ignored(&self, marker: MessageId, user: &str) -> u64 {
         let mut count = 0;
         if marker.position < self.last_message(marker.room).position {
             self.scan_ignored(&mut Source::fetched(), marker, &mut |position, blocker, _| {

@@ -6,7 +6,6 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::create::NewRoom;
 use crate::chat::ids::RoomId;
 use crate::chat::rows::Tag;
 use crate::chat::rows::packed::{Packed as _, packed};
@@ -17,7 +16,7 @@ use crate::store::rows::{Bytes, Life, Source, concat};
 use crate::types::TenantId;
 use crate::wire::chat::Publish;
 use crate::wire::people::direct::{Detour, direct_ids};
-use crate::wire::rooms::{DIRECT, RoomKind, Subject, Variant};
+use crate::wire::rooms::{DIRECT, MemberList, RoomKind, Subject, Variant};
 
 /// Sixteen users, and the one who opened their room.
 const DIRECT_USERS_MAX: usize = 17;
@@ -126,14 +125,15 @@ impl Chat {
     }
 
     /// Decides whether the opening of a direct room continues elsewhere, and supersedes the room if that is due.
-    pub(super) fn detour(
+    pub(in crate::chat) fn detour(
         &mut self,
         turn: Turn,
         entry: &Publish<'_>,
         existing: Option<RoomId>,
-        room: &NewRoom<'_>,
+        members: MemberList<'_>,
+        variant: Option<Variant>,
     ) -> Result<Option<Detour>, ErrorCode> {
-        let Some(variant @ (Variant::FollowsSuccessor | Variant::WantsSuccessor)) = room.variant else {
+        let Some(variant @ (Variant::FollowsSuccessor | Variant::WantsSuccessor)) = variant else {
             return Ok(None);
         };
         let source = &mut Source::fetched();
@@ -143,7 +143,7 @@ impl Chat {
         }
 
         let Some(id) = existing else { return Ok(None) };
-        let may_create = || room.members.iter().try_for_each(|(user, _)| self.may_add(turn, entry, user));
+        let may_create = || members.iter().try_for_each(|(user, _)| self.may_add(turn, entry, user));
         match self.reader(id, entry.user, turn.context.is_admin) {
             Err(ErrorCode::NotMember) => may_create()?,
             Err(error) => return Err(error),
