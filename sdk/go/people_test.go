@@ -60,3 +60,13 @@ func TestWaitingForADeletionCollectsAllKeptRooms(t *testing.T) {
 	e.reply(rest, `{"state":"done","kept":["b"]}`)
 	equal(t, must(done()), Deletion{State: DeletionDone, Kept: []string{"a", "b"}})
 }
+
+func TestADeletionHasAllPagesOfAffectedRooms(t *testing.T) {
+	e, client := inRoom(t, withPeople, Config{})
+	done := background(func() (Deletion, error) { return client.Deletion(e.ctx, "bob") })
+	e.reply(e.expect("user_deletion"), `{"state":"done","rooms":[{"room":"a","ownerless":true}],"more_rooms":true}`)
+	rest := e.expect("user_deletion")
+	equal(t, rest.members["rooms_after"], "a")
+	e.reply(rest, `{"state":"done","rooms":[{"room":"b"}]}`)
+	equal(t, must(done()).Rooms, []AffectedRoom{{Room: "a", Ownerless: true}, {Room: "b"}})
+}

@@ -196,5 +196,5 @@ test("a user's profile, blocks, messages and reports are exported, and then dele
   await assert.rejects(admin.waitForDeletion("joe"), { reason: "no_deletion" });
   await admin.userDelete("joe", { erase: true });
   const { state, erased, kept } = await admin.waitForDeletion("joe");
-  assert.deepEqual([state, erased, kept, (await admin.users(["joe"])).users], ["done", 21, ["ledger"], [{ user: "joe" }]]);
+  assert.deepEqual([state, erased, kept, (await admin.users(["joe"])).users], ["done", 21, ["ledger"], [{ user: "joe", deleted: true }]]);
 });

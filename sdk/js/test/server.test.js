@@ -79,3 +79,10 @@ test("waiting for an unknown deletion fails", async (t) => {
   t.mock.method(admin, "call", async () => ({ state: "none", kept: [] }));
   await assert.rejects(admin.waitForDeletion("nobody"), { reason: "no_deletion" });
 });
+
+test("a deletion has all pages of its affected rooms", async (t) => {
+  const admin = new Admin({ url: "http://localhost", token: "t" });
+  const page = ({ rooms_after }) => ({ kept: [], rooms: [{ room: rooms_after === "a" ? "b" : "a" }], more_rooms: !rooms_after });
+  t.mock.method(admin, "call", async (_, params) => page(params));
+  assert.deepEqual((await admin.userDeletion("ada")).rooms, [{ room: "a" }, { room: "b" }]);
+});
