@@ -283,15 +283,8 @@ fn room_query(
         }
         (RoomQuery::InboxOf { tenant, before, limit, patterns, is_hidden }, _) => {
             let wants_details = wants_annotations;
-            let query = InboxQuery {
-                tenant,
-                user,
-                before,
-                limit,
-                patterns: Some(patterns),
-                is_hidden,
-                wants_details,
-            };
+            let patterns = Some(patterns);
+            let query = InboxQuery { tenant, user, before, limit, patterns, is_hidden, wants_details };
             return inbox::answer(chat, query, blocks, page);
         }
         (RoomQuery::Members { after, limit, .. }, Some(id)) => {

@@ -20,7 +20,7 @@ use crate::support::users::User;
 
 /// The first row of a user's inbox.
 fn first_row(harness: &mut Harness, user: &mut User) -> Value {
-    user.ok(harness, "rooms", json!({"consistency": "linearizable"}))["rooms"][0].take()
+    user.ok(harness, "rooms", json!({"consistency": "linearizable"}))["rooms"][0].clone()
 }
 
 fn open_direct(harness: &mut Harness, user: &mut User, others: &[&str]) -> String {

@@ -1,6 +1,8 @@
 //! The copy of a message in its report.
 
 use serde_json::{Value, json};
+use tigerchat_core::chat::Limits;
+use tigerchat_core::edge::EdgeLimits;
 use tigerchat_core::types::TenantId;
 
 use super::delete_ada;
@@ -56,7 +58,15 @@ fn a_quote_has_the_current_body_and_outlasts_its_authors_erasure() {
 #[test]
 fn a_message_of_the_largest_size_is_quoted_in_part() {
     let harness = &mut quoting(harness());
-    report(harness, "open", &"é".repeat(limits().body as usize / 2 - 1));
+    let body = Limits::tiny().body_max;
+    harness.add_edge_with(9, EdgeLimits { body, ..limits() });
+    harness.edge(2).quote_in_reports(&[TenantId(1)]);
+    let mut ada = harness.user(2, "ada");
+    harness.pass(500);
+
+    ada.ok(harness, "room_open", json!({"room": "open"}));
+    let seq = ada.send(harness, "open", &"é".repeat(body as usize / 2 - 1));
+    ada.ok(harness, "report", json!({"room": "open", "seq": seq}));
     assert!(reported(harness, "quote_start")[0].as_str().unwrap().starts_with("\"éé"));
 }
 

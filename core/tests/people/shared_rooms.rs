@@ -1,16 +1,17 @@
 //! What a deletion or a block does to the rooms that several users share.
 
 use serde_json::{Value, json};
+use tigerchat_core::chat::Limits;
 
 use super::accounts::exported;
 use super::{delete_ada, first_row};
 use crate::edge::shards::{self, room};
-use crate::rooms::harness;
+use crate::rooms::{harness, harness_with};
 use crate::support::users::{User, column_of};
 
 #[test]
 fn a_deletion_lists_the_rooms_that_lose_a_setting_or_their_owner_in_pages() {
-    let harness = &mut shards::harness(&[1, 2, 3]);
+    let harness = &mut harness_with(Limits { rooms: 128, ..Limits::tiny() });
     let mut ada = harness.user(0, "ada");
     let mut server = harness.user(1, "server");
     harness.pass(500);

@@ -92,13 +92,7 @@ impl Chat {
             return Ok(detour.outcome(turn.outcome()));
         }
         if let Some(id) = existing {
-            let known = if is_direct {
-                self.reader(id, user, turn.context.is_admin)
-                    .and_then(|_| self.require_unblocked(turn, id, user))
-            } else {
-                Err(ErrorCode::RoomExists)
-            };
-            return Ok(known.map(|()| self.unchanged(turn, id))?);
+            return Ok(self.reopen(turn, id, user, is_direct)?);
         }
 
         let mut roles: BTreeMap<&str, Role> =
@@ -152,6 +146,16 @@ impl Chat {
             self.apply_pair_blocks(id, members, feed);
         }
         Ok(outcome)
+    }
+
+    /// The outcome of a creation whose room exists.
+    fn reopen(&self, turn: Turn, id: RoomId, user: &str, is_direct: bool) -> Result<Outcome, ErrorCode> {
+        if !is_direct {
+            return Err(ErrorCode::RoomExists);
+        }
+        self.reader(id, user, turn.context.is_admin)?;
+        self.require_unblocked(turn, id, user)?;
+        Ok(self.unchanged(turn, id))
     }
 
     fn apply_pair_blocks(&mut self, id: RoomId, members: MemberList<'_>, feed: &mut Vec<u8>) {

@@ -218,7 +218,7 @@ impl Chat {
 
         if summary.shows(REACTED) {
             let own = self.own_emoji(source, message, user);
-            let blocked = reader.blocked(self, source, message);
+            let blocked = reader.blocked_names(self, source, message);
             let hidden = self.count_reactions_of(source, message, blocked);
             let prefix = key_of(Tag::Emoji as u8, message, &[]);
             source.scan(&self.forest, &prefix, &[], &mut |emoji, mut text| {
@@ -233,7 +233,7 @@ impl Chat {
         let mut counted = Map::new();
         for slot in self.legacy.annotations.reaction_slots(message) {
             let AnnotationRow { detail, user: by, .. } = AnnotationRow::at(&self.forest, slot);
-            if reader.blocked(self, source, message).contains_key(by.bytes()) {
+            if reader.blocked_names(self, source, message).contains_key(by.bytes()) {
                 continue;
             }
 

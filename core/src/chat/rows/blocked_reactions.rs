@@ -20,7 +20,7 @@ impl<'a> ReactionReader<'a> {
         Self { user, blocked: None }
     }
 
-    pub(super) fn blocked(&mut self, chat: &Chat, source: &mut Source<'_>, message: MessageId) -> &Map {
+    pub(super) fn blocked_names(&mut self, chat: &Chat, source: &mut Source<'_>, message: MessageId) -> &Map {
         self.blocked.get_or_insert_with(|| {
             let person = Person { tenant: chat.room_row(message.room).tenant, user: self.user };
             let mut blocked = Map::new();

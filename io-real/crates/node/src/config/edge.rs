@@ -83,18 +83,8 @@ impl Config {
             keyring: base.keyring,
             wait_for_keys: self.duration("edge.wait_for_keys"),
             tenants: self.tenants.iter().filter(|it| it.is_served()).map(|it| it.id).collect(),
-            reserved_profiles: self
-                .tenants
-                .iter()
-                .filter(|it| it.reserves_profiles == Some(true))
-                .map(|it| it.id)
-                .collect(),
-            quoting_tenants: self
-                .tenants
-                .iter()
-                .filter(|it| it.quotes_reports == Some(true))
-                .map(|it| it.id)
-                .collect(),
+            reserved_profiles: tenants::ids_with(&self.tenants, |it| it.reserves_profiles),
+            quoting_tenants: tenants::ids_with(&self.tenants, |it| it.quotes_reports),
             quotas: tenants::quotas(&self.tenants),
             fair_shares: tenants::fair_shares(if values.parsed("edge.fair_shares") {
                 &self.tenants

@@ -128,6 +128,11 @@ pub(crate) fn quotas(tenants: &[Tenant]) -> Vec<(TenantId, Quotas)> {
     tenants.iter().map(|tenant| tenant.quotas(usual)).collect()
 }
 
+/// The tenants that have turned a setting on.
+pub(super) fn ids_with(tenants: &[Tenant], setting: fn(&Tenant) -> Option<bool>) -> Vec<TenantId> {
+    tenants.iter().filter(|it| setting(it) == Some(true)).map(|it| it.id).collect()
+}
+
 /// The shares of bytes and connections. Those do not grow, so by default only the others' sure shares limit a tenant.
 pub(crate) fn fair_shares(tenants: &[Tenant]) -> Vec<(TenantId, Quotas)> {
     tenants.iter().filter(|tenant| tenant.is_served()).map(|tenant| tenant.quotas(100)).collect()
