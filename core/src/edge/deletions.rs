@@ -229,6 +229,10 @@ impl Deleter<'_> {
             // The shard awaits release 4, and has ignored the options.
             return self.leave(&job);
         }
+        if head.thread[1] > 0 && !self.shards.get_mut(shard).upstream.support.rules().accounts {
+            // Until this edge has learned of the upgrade, it would list no room and withdraw no quote.
+            return self.keep(job, Stage::Waiting, PAUSE);
+        }
         if let Some(pending) = self.list_affected(&job, items.clone()) {
             let same_page = (pending > 0).then_some((job.state.place, 0));
             return self.await_removals(job, pending, same_page);

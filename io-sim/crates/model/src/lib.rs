@@ -133,6 +133,8 @@ pub struct Setup {
     has_full_revocations: bool,
     /// The last op that may be of release 3.
     release_3_through: u64,
+    /// The last login has listed the feature `accounts`, and no replica has shown release 3 since.
+    has_accounts: bool,
     /// The limit of one connection that the logins have announced.
     subscriptions_max: Option<u64>,
     /// As the logins have announced them.
@@ -140,13 +142,6 @@ pub struct Setup {
     /// The tenant's splits since its last fork.
     splits: Vec<Split>,
     lineage: forks::lineage::Lineage,
-}
-
-impl Setup {
-    /// Whether every op so far is of release 4, and every later op will be.
-    fn has_only_release_4(&self) -> bool {
-        !self.upgrades && self.release_3_through == 0
-    }
 }
 
 /// A reply, refusal or push that the model does not allow.

@@ -248,6 +248,7 @@ impl Workload {
     #[doc(hidden)]
     pub fn note_release_3(&mut self, op: u64) {
         self.setup.release_3_through = self.setup.release_3_through.max(op);
+        self.setup.has_accounts = false;
     }
 
     /// Promises to report each full table. A shard remembers at least `user_keys` keys of one user.
@@ -636,6 +637,7 @@ impl Workload {
         }
         let client = &mut self.clients[index];
         client.is_early = is_early;
+        self.setup.has_accounts = !is_early && json::items(&session["features"]).contains(&json!("accounts"));
         self.setup.regions = Regions::of_session(session).or(self.setup.regions.take());
         self.setup.subscriptions_max = json::number(&session["limits"]["rooms"]);
         client.body_max = session["limits"].number("body") as usize;

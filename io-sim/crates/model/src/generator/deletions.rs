@@ -19,7 +19,7 @@ impl Generator {
         let key = format!("{:032x}", u128::from(now) << 80 | u128::from(self.below(u64::MAX)));
         let mut order = json!({"user": user, "erase": erases, self.pick(&["key", "idempotency_key"]): key});
 
-        if setup.has_only_release_4() {
+        if setup.has_accounts {
             // The choice of an owner would depend on when a mute ends.
             let mut members = state.rooms.values().flat_map(|room| room.members());
             let has_timed_mute = members.any(|(_, it)| (1..u64::MAX).contains(&it.muted_until));

@@ -22,7 +22,7 @@ impl Generator {
             ("user_export", "after") => export.map(|it| json!(it.cursor)),
             ("user_deletion", "after" | "rooms_after") | (_, "keep_settings" | "appoint_owners") => None,
             (_, "skip_blocked") => {
-                (context.setup.has_only_release_4() && self.percent(25)).then(|| self.percent(85).into())
+                (context.setup.has_accounts && self.percent(25)).then(|| self.percent(85).into())
             }
             // A route has the user in its path.
             ("user_set", "user") if !context.is_stateless() && self.percent(50) => None,
@@ -67,7 +67,7 @@ pub(super) fn leave_to_script(context: Context<'_>, call: &mut Call) {
     let is_group = state.direct_ids.iter().any(|((users, _), id)| id == call.room() && users.len() > 2);
     let is_left = match call.method {
         "member_remove" => is_group && !call.is_admin() && call.text("user") == call.user(),
-        "publish" if is_group && !context.setup.has_only_release_4() => {
+        "publish" if is_group && !context.setup.has_accounts => {
             state.people.block_pairs().any(|(_, user)| user == call.user())
         }
         _ => false,

@@ -28,6 +28,8 @@ pub(crate) struct Deletion {
     user: String,
     erases: bool,
     keeps_settings: bool,
+    /// The order gives the options of release 4, so all shards had that release.
+    has_options: bool,
     /// The new owner of each room that gets one.
     appointed: BTreeMap<String, String>,
     epilogue: Epilogue,
@@ -114,6 +116,7 @@ impl Deletion {
     pub(crate) fn plan(state: &State, order: Value, overlapping: Vec<Call>) -> Self {
         let user = order.text("user").to_owned();
         let erases = order["erase"] == true;
+        let has_options = order.get("keep_settings").is_some();
         let keeps_settings = order["keep_settings"] == true;
         let appointed = effects::appointments(state, &order);
         let mut script = VecDeque::from([
@@ -135,6 +138,7 @@ impl Deletion {
             user,
             erases,
             keeps_settings,
+            has_options,
             appointed,
             epilogue: Epilogue::default(),
             before,
@@ -201,7 +205,8 @@ impl Deletion {
         let verdict = if self.script.pop_front().is_some() {
             let verdict = self.judge_outcome(setup, call, &answer.outcome, now);
             if self.script.is_empty()
-                && self.is_exact(setup)
+                && setup.has_accounts
+                && self.across_fork.is_none()
                 && let Some(time) = self.revoked
             {
                 self.epilogue = Epilogue::plan(setup, &self.after, &self.user, time);
@@ -238,7 +243,7 @@ impl Deletion {
             self.script.retain(|_| self.revoked.is_some());
             return Ok(());
         };
-        if self.is_exact(setup) {
+        if self.is_exact() {
             self.check_effects(call, result)?;
         }
         match call.method {

@@ -8,7 +8,7 @@ use super::Deletion;
 use crate::call::Call;
 use crate::json::{self, Members as _};
 use crate::state::{Role, Room, State};
-use crate::{Setup, Verdict, require};
+use crate::{Verdict, require};
 
 fn is_last_owner(room: &Room, user: &str) -> bool {
     room.members().filter(|(_, it)| it.role == Role::Owner).map(|(name, _)| name.as_str()).eq([user])
@@ -29,8 +29,8 @@ pub(super) fn appointments(state: &State, order: &Value) -> BTreeMap<String, Str
 
 impl Deletion {
     /// Whether all of it runs in release 4, and no fork takes a part away.
-    pub(super) fn is_exact(&self, setup: &Setup) -> bool {
-        setup.has_only_release_4() && self.across_fork.is_none()
+    pub(super) fn is_exact(&self) -> bool {
+        self.has_options && self.across_fork.is_none()
     }
 
     pub(super) fn check_effects(&self, call: &Call, result: &Value) -> Verdict {
