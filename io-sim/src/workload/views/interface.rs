@@ -100,7 +100,7 @@ impl App {
         let user = turn.pick(&USERS);
         match turn.scene.random.below(4) {
             0 if self.name != UNREAD_READER => {
-                self.call(turn, "room_info", json!({"room": room}), |it| it.room_info(room))
+                self.call(turn, "room_info", json!({"room": room}), |it| it.room_info(room));
             }
             1 => self.call(turn, "whoami", json!({}), |it| it.whoami()),
             2 => self.call(turn, "status", json!({}), |it| it.status()),
