@@ -47,7 +47,7 @@ impl InboxScreen {
         let page_size = if is_hidden { ROOMS.len() } else { turn.pick(&[1, 2, 30, 30]) };
         let options = InboxOptions::default().page_size(page_size as u32);
         let view = client.inbox_view(if is_hidden { options.hidden() } else { options });
-        Self { view, shown: InboxValue::default(), is_hidden, page_size, size: page_size, has_ended: false }
+        Self { shown: view.current(), view, is_hidden, page_size, size: page_size, has_ended: false }
     }
 
     pub(super) fn load_more(&mut self) {
