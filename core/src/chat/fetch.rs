@@ -258,7 +258,10 @@ impl Chat {
                 self.fetch_room_texts(source, id);
                 self.fetch_parent(source, id, &entry);
             }
-            (_, Command::Publish(entry)) => self.fetch_parent(source, id, &entry),
+            (_, Command::Publish(entry)) => {
+                self.fetch_parent(source, id, &entry);
+                self.fetch_announced(source, id, &entry);
+            }
             (_, Command::Erase(erase)) => {
                 self.fetch_erase(source, id, &erase, finding);
                 if matches!(finding, Finding::Entry { kind: KIND_ROOM, .. }) {

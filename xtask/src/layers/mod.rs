@@ -45,7 +45,7 @@ const CHAT: Order = &[
     &["fetch"],
     &["eviction", "global"],
     &["people"],
-    &["tasks"],
+    &["attention", "tasks"],
     &["misses"],
     &["capacity", "changes", "guards", "inbox", "rooms"],
     &["checkpoint", "inspect", "messages"],

@@ -18,7 +18,6 @@ use super::{Chat, Refusal};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
 use crate::wire::chat::Publish;
-use crate::wire::rooms::KIND_EDIT;
 
 /// The state of a room at which an edge has read the message that a command names.
 #[derive(Clone, Copy)]
@@ -47,12 +46,9 @@ impl Chat {
         }
     }
 
-    /// Fetches the summary that a reply or an edit changes, and the mentions that an edit announces.
+    /// Fetches the summary that a reply or an edit changes.
     pub(super) fn fetch_parent(&self, source: &mut Source<'_>, id: RoomId, entry: &Publish<'_>) {
-        if entry.kind == KIND_EDIT && self.rules().attention {
-            self.mentioned(source, self.entry_at(id, Seq(entry.parent)));
-            self.room_mentioner(source, self.entry_at(id, Seq(entry.parent)));
-        } else if entry.parent > 0 {
+        if entry.parent > 0 {
             self.summary(source, self.entry_at(id, Seq(entry.parent)));
         }
     }

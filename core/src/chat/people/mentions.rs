@@ -12,6 +12,7 @@ use crate::chat::tables::{Details, HAS_MENTIONS, Row as _};
 use crate::chat::{Chat, Turn};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
+use crate::wire::attention::{Mentioned, user_hash};
 use crate::wire::chat::{Command, KIND_MESSAGE, Publish};
 use crate::wire::people::{MENTIONS_MAX, News, names};
 use crate::wire::rooms::{Action, Change, Guard, KIND_EDIT};
@@ -83,6 +84,8 @@ impl Chat {
         }
 
         let Some((id, old)) = self.replaced_mentions(source, entry) else { return };
+        // An imported edit is fetched only here.
+        self.fetch_announced(source, id, entry);
         for user in names(list).take(MENTIONS_MAX).chain(old.iter().map(|(user, _)| &**user)) {
             self.standing(source, id, user);
             self.personal(source, id, user);
@@ -186,6 +189,47 @@ impl Chat {
             self.put_mentions(turn, action, self.seq_of(added), list, feed);
         }
         self.announce_mentions(id, entry, start, feed);
+    }
+
+    /// Fetches what [`Self::announce_mentions`] reads.
+    pub(in crate::chat) fn fetch_announced(&self, source: &mut Source<'_>, id: RoomId, entry: &Publish<'_>) {
+        if entry.kind == KIND_EDIT && self.rules().attention {
+            let message = self.entry_at(id, Seq(entry.parent));
+            self.mentioned(source, message);
+            self.room_mentioner(source, message);
+        }
+    }
+
+    /// Inserts the [`Mentioned`] event of the message or edit that has just been appended, at `start` of its events.
+    #[cold]
+    pub(in crate::chat) fn announce_mentions(
+        &self,
+        id: RoomId,
+        entry: &Publish<'_>,
+        start: usize,
+        feed: &mut Vec<u8>,
+    ) {
+        if !self.details(id).has_mentions() {
+            return;
+        }
+
+        let own = self.newest_entry(id);
+        let message = if entry.kind == KIND_EDIT { self.entry_at(id, Seq(entry.parent)) } else { own };
+        // The rows of a new message are in no block, and those of an edited message have been fetched.
+        let source = &mut Source::partial();
+        let mentioned = Mentioned {
+            epoch: self.room_row(id).epoch,
+            seq: self.seq_of(own).0,
+            message: self.seq_of(message).0,
+            all_but: self.room_mentioner(source, message).unwrap_or(0),
+            users: self.mentioned(source, message).iter().map(|(user, _)| user_hash(user)).collect(),
+        };
+
+        if mentioned.all_but != 0 || !mentioned.users.is_empty() {
+            let later = feed.split_off(start);
+            mentioned.encode(entry.tenant, entry.room, feed);
+            feed.extend_from_slice(&later);
+        }
     }
 
     #[inline(never)]

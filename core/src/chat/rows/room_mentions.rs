@@ -1,20 +1,16 @@
-//! Mentions of a whole room, and the event that tells edges whom an entry mentions.
+//! The messages that mention their whole room.
 //!
 //! Invariant: a mention of a room writes no member's row. Queries add it to each member's own mentions.
 
-use alloc::vec::Vec;
-
+use super::messages::{MENTIONS_ROOM, Summary};
+use super::packed::{Packed as _, packed};
+use super::{Tag, key_of, number_of};
 use crate::chat::Chat;
-use crate::chat::ids::{MessageId, Position, RoomId, Seq};
-use crate::chat::rows::messages::{MENTIONS_ROOM, Summary};
-use crate::chat::rows::packed::{Packed as _, packed};
-use crate::chat::rows::{Tag, key_of, number_of};
+use crate::chat::ids::{MessageId, Position};
 use crate::chat::tables::{Details, HAS_MENTIONS, HAS_ROOM_MENTIONS, Row as _};
 use crate::store::rows::{Source, concat};
-use crate::wire::attention::{Mentioned, user_hash};
-use crate::wire::chat::Publish;
+use crate::wire::attention::user_hash;
 use crate::wire::people::{MENTIONS_KEPT, Personal};
-use crate::wire::rooms::KIND_EDIT;
 
 packed! {
     struct RoomMentionRow {
@@ -70,37 +66,5 @@ impl Chat {
             }
             is_unread && left > 0
         });
-    }
-
-    /// Inserts the [`Mentioned`] event of the message or edit that has just been appended, at `start` of its events.
-    #[cold]
-    pub(in crate::chat) fn announce_mentions(
-        &self,
-        id: RoomId,
-        entry: &Publish<'_>,
-        start: usize,
-        feed: &mut Vec<u8>,
-    ) {
-        if !self.details(id).has_mentions() {
-            return;
-        }
-
-        let own = self.newest_entry(id);
-        let message = if entry.kind == KIND_EDIT { self.entry_at(id, Seq(entry.parent)) } else { own };
-        // The rows of a new message are in no block, and those of an edited message have been fetched.
-        let source = &mut Source::partial();
-        let mentioned = Mentioned {
-            epoch: self.room_row(id).epoch,
-            seq: self.seq_of(own).0,
-            message: self.seq_of(message).0,
-            all_but: self.room_mentioner(source, message).unwrap_or(0),
-            users: self.mentioned(source, message).iter().map(|(user, _)| user_hash(user)).collect(),
-        };
-
-        if mentioned.all_but != 0 || !mentioned.users.is_empty() {
-            let later = feed.split_off(start);
-            mentioned.encode(entry.tenant, entry.room, feed);
-            feed.extend_from_slice(&later);
-        }
     }
 }
