@@ -1,6 +1,6 @@
 import { throwIfAborted } from "./abort.js";
 import { actingUser, Api, type CallOptions, content, only } from "./api.js";
-import { watchBadges } from "./badges.js";
+import { watchBadges } from "./rooms/badges.js";
 import { Calls, closedError, snapshot, timeoutError } from "./calls.js";
 import { verifyEvent } from "./chain.js";
 import { Connection, type ConnectionOptions, type ConnectionState, type Login } from "./connection.js";

@@ -1,11 +1,11 @@
 // The series of links of one client: login, token renewal, floors, the server's clock, and reconnects.
 import { Emitter } from "./emitter.js";
 import { endpoints, onWake } from "./environment.js";
-import { Epochs } from "./epochs.js";
+import { Epochs } from "./rooms/epochs.js";
 import { ClientError, isError, isTemporary, ServerError, TigerChatError, type WireError } from "./errors.js";
 import { featuresFor } from "./features.js";
 import { LATE_KEY } from "./generated/methods.js";
-import { Heads } from "./heads.js";
+import { Heads } from "./rooms/heads.js";
 import { Link, type OpenSocket, openStandardSocket, TICK_MS } from "./link.js";
 import { isForeign, type Owner } from "./owner.js";
 import type { Feature, Identity, Op, Push, Session } from "./protocol.js";

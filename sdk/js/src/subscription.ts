@@ -1,7 +1,7 @@
 // The application's side of a subscription: a bounded queue of updates, verified as they are taken.
 import { verifyEvent } from "./chain.js";
 import { Cursor } from "./cursor.js";
-import type { Epochs } from "./epochs.js";
+import type { Epochs } from "./rooms/epochs.js";
 import type { TigerChatError } from "./errors.js";
 import type { Feed } from "./feed.js";
 import type { U64 } from "./protocol.js";

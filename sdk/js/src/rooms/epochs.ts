@@ -1,7 +1,7 @@
 // The latest known epoch of each room, which tells it from other rooms of the same name.
-import { isError, TigerChatError } from "./errors.js";
-import { FOREIGN_REPLY } from "./generated/methods.js";
-import type { InboxRoom, U64, U64Like } from "./protocol.js";
+import { isError, TigerChatError } from "../errors.js";
+import { FOREIGN_REPLY } from "../generated/methods.js";
+import type { InboxRoom, U64, U64Like } from "../protocol.js";
 
 /** At least this many of the most recently seen rooms are remembered, and at most twice as many. */
 const ROOMS_KEPT = 10_000;

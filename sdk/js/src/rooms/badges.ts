@@ -1,10 +1,10 @@
 // The source of `room_changed` events. After a reconnect the edge pushes only rooms with unread messages, so the rooms that
 // had some before are read again.
-import type { Connection } from "./connection.js";
-import { isOutOfReach, isTemporary, TigerChatError } from "./errors.js";
-import type { Link } from "./link.js";
-import type { RoomChange, RoomInfo } from "./protocol.js";
-import { retryDelay } from "./retry.js";
+import type { Connection } from "../connection.js";
+import { isOutOfReach, isTemporary, TigerChatError } from "../errors.js";
+import type { Link } from "../link.js";
+import type { RoomChange, RoomInfo } from "../protocol.js";
+import { retryDelay } from "../retry.js";
 
 export function watchBadges(connection: Connection, onChange: (change: RoomChange) => void): void {
   const unread = new Set<string>();

@@ -1,5 +1,5 @@
 // The newest entry of each room that the client has been notified of. Reading offline marks no more than that.
-import type { InboxRoom, Push, U64 } from "./protocol.js";
+import type { InboxRoom, Push, U64 } from "../protocol.js";
 
 const ROOMS_KEPT = 10_000;
 
