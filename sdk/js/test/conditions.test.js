@@ -9,7 +9,7 @@ import { json } from "node:stream/consumers";
 import { test } from "node:test";
 import { emojiKey, fileStore, memoryStore } from "tigerchat";
 import { Admin } from "tigerchat/server";
-import { Epochs } from "../dist/epochs.js";
+import { Epochs } from "../dist/rooms/epochs.js";
 import { settle, setUp, watch } from "./fake-edge.js";
 
 const NEW = { features: ["conditions"] };
