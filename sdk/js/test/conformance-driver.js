@@ -1,4 +1,4 @@
-// The driver for the shared conformance suite: docs/internals/testing/sdk-conformance.md.
+// The driver for the shared conformance suite: docs/internals/testing/sdk-drivers.md.
 import { createInterface } from "node:readline";
 import { Client, fileStore, Members, RoomView, ServerError } from "tigerchat";
 import { Admin, mintToken } from "tigerchat/server";

@@ -1,4 +1,4 @@
-//! The driver for the SDK conformance suite. `docs/internals/testing/sdk-conformance.md` defines its protocol.
+//! The driver for the SDK conformance suite. `docs/internals/testing/sdk-drivers.md` defines its protocol.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};

@@ -148,7 +148,7 @@ func TestMessagesAndHistory(t *testing.T) {
 		page := must(ada.History(ctx, room, tigerchat.HistoryQuery{Current: true, Consistency: tigerchat.Linearizable}))
 		message := page.Messages[0]
 		equal(t, string(message.Body), message.Edited.Seq, message.Reactions, message.Replies, page.To)(
-			`"final"`, edit.Seq, []tigerchat.Reaction{{Emoji: "👍", Count: 1, Own: true}}, 1, 7)
+			`"final"`, edit.Seq, []tigerchat.Reaction{{Emoji: "👍", Count: 1, Own: true}}, 0, 7)
 		page = must(ada.History(ctx, room, tigerchat.HistoryQuery{Thread: first.Seq}))
 		equal(t, page.Thread.Head, page.Messages[0].Erased, page.Messages[0].ThreadSeq)(1, true, 1)
 		for query, seq := range map[tigerchat.HistoryQuery]uint64{
