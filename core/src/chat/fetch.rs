@@ -252,6 +252,7 @@ impl Chat {
             }
             (Action::Entry(entry, Change::RemoveFile(removal)), _) => {
                 self.fetch_uploads(source, action.subject(), removal.ids);
+                self.fetch_announced(source, id, &entry);
                 self.fetch_parent(source, id, &entry);
             }
             (Action::Entry(entry, Change::Update(_)), _) => {
