@@ -340,6 +340,10 @@ impl Session {
         }
         if push.blocks_changed.is_some() {
             cx.notify(Notice::BlocksChanged);
+            // Pages now depend on blocks, of which the features of this connection say nothing.
+            if !cx.has_people {
+                return Err(Cause::Transport("the server has been upgraded".into()).into());
+            }
         }
         let Some(Text(room)) = push.room.take() else { return Ok(()) };
         if let Some(state) = push.room_changed {

@@ -139,3 +139,10 @@ fn a_token_source_gets_three_tries_and_after_a_connection_any_number_until_a_rev
         assert!(closes(&mut client, ErrorCode::TokenRevoked));
     }
 }
+
+#[test]
+fn a_block_on_a_connection_from_before_an_upgrade_renews_the_features() {
+    let mut harness = Harness::connected(Config::default());
+    harness.frame(&json!({"push": {"blocks_changed": {}}}));
+    assert!(matches!(harness.state(), State::Reconnecting(_)));
+}
