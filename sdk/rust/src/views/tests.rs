@@ -142,6 +142,21 @@ fn an_own_reaction_counts_once_from_its_call_whether_its_receipt_or_its_entry_co
 }
 
 #[test]
+fn the_reply_of_a_blocked_user_is_not_unread() {
+    let mut state = TimelineState::new("a", TimelineOptions::default(), "bob");
+    state.set_features(&["attention".into()]);
+    state.set_blocked(Arc::new(["ada".into()].into()));
+    state.reset(page(5, 5));
+    state.on_event(Event::Output(&Output::Inbox("a".into(), Some(parse(json!({"head": 5}))))));
+
+    let mut reply = message(6);
+    reply["parent"] = json!(5);
+    state.apply(parse(reply));
+    let parent = state.value().messages.remove(0);
+    assert_eq!((parent.replies, parent.unread_replies), (1, 0));
+}
+
+#[test]
 fn a_visitor_reads_a_parent_for_one_reply_and_again_on_turning_out_to_be_a_member() {
     let mut state = TimelineState::new("a", TimelineOptions::default(), "bob");
     state.set_features(&["attention".into()]);
