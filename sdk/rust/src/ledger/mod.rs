@@ -14,7 +14,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use tigerchat_protocol::client::{Config, Notice, Output, Session};
+use serde::Deserialize;
+use tigerchat_protocol::client::{Config, Notice, Output, Session, json};
 use tokio::sync::watch;
 
 pub(crate) use self::copies::{Copies, Part, ViewCopy};
@@ -156,6 +157,23 @@ impl Ledger {
         queued.stamp.add_to(write);
     }
 
+    /// Takes what the user has erased out of the copies, also if no view of its room is open.
+    fn on_commit(&mut self, ticket: Ticket) {
+        #[derive(Deserialize)]
+        struct Erasure {
+            room: String,
+            #[serde(deserialize_with = "json::number")]
+            seq: u64,
+        }
+
+        let write = self.queued.get(&ticket).and_then(|queued| queued.write.as_ref());
+        let erasure =
+            write.filter(|write| write.method == "erase").and_then(|write| write.params.parse().ok());
+        if let Some(Erasure { room, seq }) = erasure {
+            self.copies.forget_entry(&room, seq);
+        }
+    }
+
     fn on_failure(&mut self, ticket: Ticket, failure: &Failure) {
         let Some(error) = failure.server_error().cloned() else { return };
         let Some(Queued { write: Some(write), stamp, is_reported }) = self.queued.remove(&ticket) else {
@@ -240,6 +258,7 @@ impl Keeper for Ledger {
         }
         for output in &turn.outputs {
             match output {
+                Output::Written(ticket, Ok(_)) => self.on_commit(*ticket),
                 Output::Written(ticket, Err(failure)) => self.on_failure(*ticket, failure),
                 Output::State(State::Closed(_)) => {
                     self.is_closed = true;

@@ -101,11 +101,13 @@ fn the_least_recently_used_copy_leaves() {
 
 #[test]
 fn the_text_of_an_erased_edit_leaves_the_store() {
-    let mut copies = open(&mut Vec::new(), &BTreeMap::new()).copies;
-    copies.keep(copy_of("a"));
-    assert_eq!(copies.take_records().count(), 1);
+    let params = Json::of(&json!({"room": "a", "seq": 7})).unwrap();
+    let erasure = QueuedWrite { ticket: Ticket(1), method: "erase".into(), params, key: None };
+    let mut ledger = open(&mut vec![erasure], &BTreeMap::new());
+    ledger.copies.keep(copy_of("a"));
+    assert_eq!(ledger.copies.take_records().count(), 1);
 
-    copies.forget_entry("a", 7);
-    let text = copies.take_records().next().unwrap().value.unwrap();
+    ledger.on_commit(Ticket(1));
+    let text = ledger.copies.take_records().next().unwrap().value.unwrap();
     assert!(text.contains("plain") && !text.contains("edited"));
 }
