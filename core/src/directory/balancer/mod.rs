@@ -195,8 +195,9 @@ impl Balancer<'_> {
         })
     }
 
-    fn note_waits(&mut self) {
-        let (directory, observed) = (self.directory, self.observed);
+    fn note_node_waits(&mut self) {
+        let directory = self.directory;
+        let observed = self.observed;
         for node in directory.nodes.values().filter(|node| node.state != NodeState::Removed) {
             let (name, silent) =
                 (&node.name, observed.nodes.get(&node.id).map_or(0, |it| it.silent.as_secs()));
@@ -228,6 +229,13 @@ impl Balancer<'_> {
             };
             self.waits.push(wait);
         }
+    }
+
+    fn note_waits(&mut self) {
+        self.note_node_waits();
+
+        let directory = self.directory;
+        let observed = self.observed;
         for shard in directory.shards.values() {
             let (title, newest) =
                 (title(shard.id), shard.replicas.last().map(|placed| self.name(placed.node)));
