@@ -23,6 +23,7 @@ import { BlockList } from "./views/blocks.js";
 import { Inbox, type InboxOptions } from "./views/inbox.js";
 import { PresenceView } from "./views/presence.js";
 import { RecentViews } from "./views/recent.js";
+import { refreshCopies } from "./views/refresh.js";
 import { Timeline, type TimelineOptions } from "./views/timeline.js";
 import { Typing } from "./views/typing.js";
 
@@ -48,7 +49,7 @@ export interface ClientOptions extends ConnectionOptions {
 
 export interface ClientEvents {
   state: ConnectionState;
-  /** Also reports the entries of an earlier run, which have no promise. */
+  /** Also reports the entries of an earlier run or another tab, which have no promise. */
   outbox: OutboxChange;
   /** An entry of the outbox was refused temporarily, as by slow mode. */
   waiting: OutboxWait;
@@ -94,6 +95,7 @@ export class Client extends Api {
   readonly recent: RecentViews;
   readonly #storage: Storage;
   readonly #stopVisibility: () => void;
+  readonly #stopRefreshing: () => void;
   readonly #events = new Emitter<ClientEvents>();
   readonly #connection: Connection;
   readonly #calls: Calls;
@@ -132,6 +134,7 @@ export class Client extends Api {
     });
 
     this.#stopVisibility = onVisibilityChange(() => this.#events.emit("background", undefined));
+    this.#stopRefreshing = refreshCopies(this);
     this.#listen();
   }
 
@@ -159,7 +162,7 @@ export class Client extends Api {
     return this.#connection.login;
   }
 
-  /** The outbox's entries, oldest first, without read markers. */
+  /** The outbox's entries, oldest first and without read markers, followed by those that other tabs are sending. */
   get pending(): OutboxEntry[] {
     return this.#outbox.entries;
   }
@@ -333,6 +336,7 @@ export class Client extends Api {
   }
 
   #listen(): void {
+    this.on("outbox", ({ type, entry }) => type === "sent" && entry.method === "erase" && this.recent.markDue(entry.params.room));
     this.#connection.on("state", (state) => this.#onState(state));
     this.#connection.on("token_changed", () => this.#events.emit("token_changed", undefined));
     this.#connection.on("push", (push) => {
@@ -356,6 +360,7 @@ export class Client extends Api {
     if (state.status === "connected") this.recent.update();
     if (state.status === "closed") {
       this.#stopVisibility();
+      this.#stopRefreshing();
       this.recent.close();
       // A store that fails to close has lost nothing, and the client may have closed by itself, with no caller to tell.
       this.#storeClosed = this.#storage.close().catch(() => {});

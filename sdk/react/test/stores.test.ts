@@ -54,3 +54,19 @@ test("tabs share the golden store's views and failures, a retry, and a logout", 
   });
   assert.deepEqual(found, { shown: ["sent", "failed", "pending"], failed: 0, status: "closed", entries: [], records: {} });
 });
+
+test("a tab shows the pending message of another tab, and cancels it in both", async () => {
+  const page = await openPage(browser, "..");
+  const found = await page.evaluate(async () => {
+    const socket = () => ({ send() {}, close() {} });
+    const openTab = () => new stores.Client({ url: "/", token: "t", user: "ada", store: stores.browserStore("ada"), socket });
+    const first = openTab();
+    const second = openTab();
+    await Promise.all([first.flush(), second.flush()]);
+
+    const outcome = first.publish("team", "hi").catch(({ reason }: { reason: string }) => reason);
+    const id = await new Promise<string>((resolve) => second.timeline("team").watch(({ messages }) => messages[0] && resolve(messages[0].id)));
+    return [await second.cancel(id), await outcome, first.pending, second.pending];
+  });
+  assert.deepEqual(found, [true, "cancelled", [], []]);
+});

@@ -116,6 +116,11 @@ type Transact = <T>(work: (pending: IDBObjectStore, done: IDBObjectStore, give: 
 function browserRecords(name: string, transact: Transact): RecordStore {
   const openChannel = (): BroadcastChannel | undefined => globalThis.BroadcastChannel && new BroadcastChannel(`tigerchat-records:${name}`);
   const self = Math.random();
+  const announce = (key: string, json: string | undefined): void => {
+    const channel = openChannel();
+    channel?.postMessage({ sender: self, key, json });
+    channel?.close();
+  };
 
   return {
     load: () =>
@@ -130,10 +135,10 @@ function browserRecords(name: string, transact: Transact): RecordStore {
 
     put: async (key, json) => {
       await transact((_pending, done) => (json === undefined ? done.delete(key) : done.put(json, key)));
-      const channel = openChannel();
-      channel?.postMessage({ sender: self, key, json });
-      channel?.close();
+      announce(key, json);
     },
+
+    announce,
 
     watch: (listener) => {
       const channel = openChannel();

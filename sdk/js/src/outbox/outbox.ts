@@ -11,6 +11,7 @@ import type { Storage } from "../storage.js";
 import { Failures } from "./failures.js";
 import { type Item, Lane, type LaneContext } from "./lane.js";
 import type { OutboxEntry, WriteMethod } from "./store.js";
+import { OtherTabs, TAB_NOTICE_KEY, type TabNotice } from "./tabs.js";
 
 export type OutboxChange =
   /** The entry is in the store: it was just added, or was found there at the start. */
@@ -42,6 +43,10 @@ function laneOf({ method, params }: OutboxEntry): string {
   return `${method === "read" ? "read" : "write"} ${params.room}`;
 }
 
+function cancelledError(): ClientError {
+  return new ClientError("cancelled", "the entry was cancelled");
+}
+
 export interface OutboxOptions {
   storage: Storage;
   limit: number;
@@ -62,6 +67,7 @@ export class Outbox {
   readonly #context: LaneContext;
   readonly #items = new Set<Item>();
   readonly #lanes = new Map<string, Lane>();
+  readonly #tabs: OtherTabs;
   readonly #loaded: Promise<void>;
   /** The ids of the failed entries whose retries are being stored. */
   readonly #retrying = new Set<string>();
@@ -75,12 +81,16 @@ export class Outbox {
     this.#options = options;
     this.#storage = options.storage;
     this.failures = new Failures(options.storage, connection, () => options.onFailures());
-    options.storage.on("shared", () => this.#adoptFailures());
+    this.#tabs = new OtherTabs(connection, () => connection.link && void this.#reload(false).catch(() => {}));
+    options.storage.on("shared", ({ key, value }) => (key === TAB_NOTICE_KEY ? this.#onNotice(value as TabNotice) : this.#adoptFailures()));
     this.#context = {
       connection, calls, pipeline: options.pipeline,
       swapKey: ({ id, key }) => this.#storage.run((store) => store.swapKey(id, key, makeKey(connection.now()))),
       isHeld: () => this.#reloads > 0,
-      onWait: ({ entry }, error, delayMs) => entry.method === "read" || options.onWait({ entry, error, delayMs }),
+      onWait: ({ entry }, error, delayMs) => {
+        this.#announce({ type: "waiting", entry, delayMs });
+        if (entry.method !== "read") options.onWait({ entry, error, delayMs });
+      },
       finish: (item, outcome) => this.#finish(item, outcome),
     };
     this.#loaded = this.#storage.open().then((entries) => {
@@ -97,7 +107,8 @@ export class Outbox {
   }
 
   get entries(): OutboxEntry[] {
-    return [...this.#items].filter((item) => item.stored && item.entry.method !== "read").map((item) => item.entry);
+    const own = [...this.#items].filter((item) => item.stored && item.entry.method !== "read").map((item) => item.entry);
+    return [...own, ...this.#tabs.entries].filter(({ id }) => !this.failures.has(id));
   }
 
   async add<M extends WriteMethod>(method: M, params: Params<M>, { onQueued, toHeadOn, awaited = true, failed }: AddOptions = {}): Promise<Result<M>> {
@@ -126,7 +137,10 @@ export class Outbox {
       item.awaited = awaited;
       item.settle = (outcome) => (outcome instanceof Error ? reject(outcome) : resolve(outcome));
       this.#storage.run((store) => store.add(entry)).then(
-        () => this.#onStored(item, onQueued),
+        () => {
+          this.#announce({ type: "queued", entry });
+          this.#onStored(item, onQueued);
+        },
         (error: TigerChatError) => this.#release(item, error),
       );
     });
@@ -154,12 +168,16 @@ export class Outbox {
     if (this.#connection.state.status === "closed" || this.#retrying.has(id)) return false;
     if (this.failures.find(id)) return this.failures.remove(id).then(() => true);
 
-    const item = [...this.#items].find(({ entry }) => entry.id === id);
+    // With a key, the other tab may have sent it.
+    if (this.#tabs.entries.some((entry) => entry.id === id && entry.key === undefined)) await this.#reload(false);
+
+    const item = this.#find(id);
     if (!item?.stored || item.attempts > 0 || item.cancelling || item.failure) return false;
     item.cancelling = true;
     try {
       if (!(await this.#storage.run((store) => store.withdraw?.(id) ?? store.remove(id).then(() => true)))) return false;
-      this.#report(item, new ClientError("cancelled", "the entry was cancelled"));
+      this.#announce({ type: "cancelled", entry: item.entry });
+      this.#report(item, cancelledError());
       return true;
     } finally {
       item.cancelling = false;
@@ -181,12 +199,42 @@ export class Outbox {
     return failed?.epoch ?? (login ? epochs.get(params.room) : this.#options.storedEpoch(params.room));
   }
 
-  /** Stops sending what another tab has seen refused. An attempt in flight gets its own answer. */
-  #adoptFailures(): void {
-    for (const item of this.#items) {
-      const failure = this.failures.has(item.entry.id) && this.failures.find(item.entry.id);
-      if (failure && (!this.#connection.link || item.attempts === 0)) this.#report(item, failure.error);
+  #find(id: string): Item | undefined {
+    return [...this.#items].find(({ entry }) => entry.id === id);
+  }
+
+  #announce(notice: TabNotice): void {
+    if (notice.entry.method !== "read") guarded(() => this.#storage.store.clientRecords?.announce?.(TAB_NOTICE_KEY, JSON.stringify(notice)));
+  }
+
+  #onNotice(notice: TabNotice): void {
+    const { entry } = notice;
+    if (isForeign(entry, this.#connection)) return;
+
+    if (notice.type === "waiting") {
+      this.#tabs.expectProgress(entry.params.room, notice.delayMs);
+    } else if (notice.type === "sent") {
+      this.#adoptOutcome(entry.id, notice.result);
+      this.#tabs.expectProgress(entry.params.room);
+    } else if (notice.type === "cancelled") {
+      this.#adoptOutcome(entry.id, cancelledError());
+    } else if (!this.#find(entry.id)) {
+      this.#tabs.add(entry);
+      this.#options.onChange({ type: "queued", entry });
     }
+  }
+
+  #adoptFailures(): void {
+    for (const { entry, error } of this.failures.list) this.#adoptOutcome(entry.id, error);
+  }
+
+  /** Ends an entry that another tab has ended. An attempt in flight gets its own answer. */
+  #adoptOutcome(id: string, outcome: Committed | TigerChatError): void {
+    const shown = this.#tabs.remove(id);
+    if (shown) return this.#emitOutcome(shown, outcome);
+
+    const item = this.#find(id);
+    if (item && (!this.#connection.link || item.attempts === 0)) this.#report(item, outcome);
   }
 
   /** Takes over what other clients have left in a shared store. `reorder` requires that nothing is in flight. */
@@ -198,10 +246,13 @@ export class Outbox {
       await this.#loaded;
       if (isClosed()) return;
       const before = ids();
+      const shown = this.#tabs.entries;
       const entries = await this.#storage.run((store) => store.reload!(before));
       if (isClosed()) return;
       const now = ids();
       for (const entry of entries) if (!before.has(entry.id) && !now.has(entry.id)) this.#adopt(entry);
+      // These have left the store without a notice. A commit is announced before the removal, so they were cancelled.
+      for (const entry of shown) if (this.#tabs.remove(entry.id)) this.#emitOutcome(entry, cancelledError());
       if (!reorder) return;
       const ranks = new Map(entries.map(({ id }, index) => [id, index]));
       const rank = ({ entry }: Item): number => ranks.get(entry.id) ?? (before.has(entry.id) ? -1 : entries.length);
@@ -215,7 +266,9 @@ export class Outbox {
   }
 
   /** An entry of another run or tab may have been sent if it has a key. */
-  #adopt(entry: OutboxEntry): void {
+  #adopt(stored: OutboxEntry): void {
+    // A timeline that shows the entry must see the key that it gets.
+    const entry = Object.assign(this.#tabs.remove(stored.id) ?? stored, stored);
     if (this.failures.has(entry.id)) return;
     this.#onStored(this.#enqueue(entry, entry.key === undefined ? 0 : 1));
   }
@@ -278,6 +331,7 @@ export class Outbox {
     if (!this.#items.has(item)) return;
     if (outcome instanceof Error && item.entry.method !== "read") return void this.#fail(item, outcome);
 
+    if (!(outcome instanceof Error)) this.#announce({ type: "sent", entry: item.entry, result: outcome });
     // Another tab's attempt may have been refused.
     this.failures.forget(item.entry.id);
     this.#remove(item);
@@ -302,8 +356,11 @@ export class Outbox {
   }
 
   #report(item: Item, outcome: Committed | TigerChatError): void {
-    const { entry } = item;
     this.#release(item, outcome);
+    this.#emitOutcome(item.entry, outcome);
+  }
+
+  #emitOutcome(entry: OutboxEntry, outcome: Committed | TigerChatError): void {
     if (entry.method === "read") return;
     this.#options.onChange(outcome instanceof Error ? { type: "failed", entry, error: outcome } : { type: "sent", entry, result: outcome });
   }
@@ -329,6 +386,7 @@ export class Outbox {
 
   #onClosed(): void {
     const error = this.#closedError();
+    this.#tabs.clear();
     for (const item of this.#items) this.#release(item, item.failure ?? error);
     for (const resolve of this.#onEmpty.splice(0)) resolve();
   }

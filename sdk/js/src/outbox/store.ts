@@ -24,6 +24,8 @@ export interface RecordStore {
   put(key: string, json: string | undefined): Promise<void>;
   /** For a store that clients share: reports each `put` of another client. Returns a function that stops that. */
   watch?(listener: (key: string, json: string | undefined) => void): () => void;
+  /** For a store that clients share: reports a text to the other clients' `watch` listeners, without storing it. */
+  announce?(key: string, json: string): void;
 }
 
 /** Keeps the outbox across restarts. Operations must take effect in the order of their calls. */

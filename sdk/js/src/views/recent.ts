@@ -8,6 +8,9 @@ import type { WindowCopy } from "./timeline-state.js";
 
 const KEY_PREFIX = "view/";
 const WRITE_DELAY_MS = 1000;
+const HOUR_MS = 3_600_000;
+/** A copy that could not be read again for this long is dropped. */
+const AGE_MAX_MS = 30 * 24 * HOUR_MS;
 
 export type TimelineName = `timeline ${string}`;
 
@@ -17,12 +20,16 @@ interface Values {
   [name: TimelineName]: WindowCopy;
 }
 
-interface Copy extends Owner {
+export interface Copy extends Owner {
   name: keyof Values;
   /** Only a timeline has a room. */
   room?: string;
   /** A later use has a higher number. */
   used: number;
+  /** When the value was current, in Unix milliseconds. */
+  time?: number;
+  /** The user has erased a message that the value may have. */
+  isDue?: boolean;
   value: unknown;
 }
 
@@ -75,9 +82,26 @@ export class RecentViews extends Emitter<{ change: void }> {
     const { user, tenant } = this.#owner;
     const key = keyOf(this.#owner, name);
     const isNew = !this.#copies.has(key);
-    this.#copies.set(key, { user, tenant, name, room, used: ++this.#uses, value });
+    this.#copies.set(key, { user, tenant, name, room, used: ++this.#uses, time: Date.now(), value });
     this.#writeLater(key);
     if (isNew) this.#trim();
+  }
+
+  /** Drops the expired copies, and returns those that must be read again. */
+  due(): Copy[] {
+    this.#trim();
+    return this.#own().filter(({ name, isDue, time = 0 }) => name !== "blocks" && (isDue || Math.abs(Date.now() - time) > HOUR_MS));
+  }
+
+  markDue(room: string): void {
+    for (const copy of this.#own()) if (copy.room === room || copy.name === "inbox") this.#set({ ...copy, isDue: true });
+  }
+
+  /** Gives a copy a newer value or, without one, drops it. It does nothing if the copy has changed in the meantime. */
+  replace(copy: Copy, value: unknown): void {
+    if (this.#copies.get(keyOf(copy, copy.name)) !== copy) return;
+    if (value) this.#set({ ...copy, value, time: Date.now(), isDue: undefined });
+    else this.#remove(copy);
   }
 
   drop(name: keyof Values): void {
@@ -115,7 +139,16 @@ export class RecentViews extends Emitter<{ change: void }> {
     return isAmbiguous ? [] : own.sort((a, b) => b.used - a.used);
   }
 
+  #set(copy: Copy): void {
+    const key = keyOf(copy, copy.name);
+    this.#copies.set(key, copy);
+    this.#writeLater(key);
+  }
+
   #trim(): void {
+    // The blocks have no text, and every other copy needs them.
+    for (const copy of this.#own()) if (copy.name !== "blocks" && copy.time && Date.now() - copy.time > AGE_MAX_MS) this.#remove(copy);
+
     const { limit } = this.#options;
     const counted = this.#own().filter(({ room }) => room !== undefined || limit === 0);
     for (const copy of counted.slice(limit)) this.#remove(copy);
