@@ -69,14 +69,28 @@ export function useInbox({ pageSize, hidden, ...rest }: InboxOptions & Encryptio
   return { ...useView(inbox, NO_ROOMS), loadMore: useCallback(async (): Promise<void> => inbox?.loadMore(), [inbox]) };
 }
 
-/** The refused messages and changes of all rooms, oldest first. */
-export function useFailed() {
+/** A client, or the result of `encryption()` from `tigerchat-e2ee`. */
+export interface FailureSource {
+  readonly failed: readonly FailedEntry[];
+  on(name: "failed_changed", listener: () => void): () => void;
+  retry(id: string): Promise<string | undefined>;
+  cancel(id: string): Promise<boolean>;
+}
+
+function useFailuresOf(source: FailureSource | undefined): readonly FailedEntry[] {
+  const subscribe = useCallback((notify: () => void) => source?.on("failed_changed", notify) ?? (() => {}), [source]);
+  return useSyncExternalStore(subscribe, () => source?.failed ?? NO_FAILURES, () => NO_FAILURES);
+}
+
+/** The refused messages and changes of all rooms, oldest first. Those of `encryption` follow the client's. */
+export function useFailed({ encryption }: { encryption?: FailureSource } = {}) {
   const client = useClient();
-  const subscribe = useCallback((notify: () => void) => client?.on("failed_changed", notify) ?? (() => {}), [client]);
+  const plain = useFailuresOf(client);
+  const encrypted = useFailuresOf(encryption);
   return {
-    failed: useSyncExternalStore(subscribe, () => client?.failed ?? NO_FAILURES, () => NO_FAILURES),
-    retry: useCallback(async (id: string): Promise<string | undefined> => client?.retry(id), [client]),
-    cancel: useCallback(async (id: string): Promise<boolean> => client?.cancel(id) ?? false, [client]),
+    failed: useMemo((): readonly FailedEntry[] => [...plain, ...encrypted], [plain, encrypted]),
+    retry: useCallback(async (id: string): Promise<string | undefined> => (await client?.retry(id)) ?? encryption?.retry(id), [client, encryption]),
+    cancel: useCallback(async (id: string): Promise<boolean> => Boolean((await client?.cancel(id)) || (await encryption?.cancel(id))), [client, encryption]),
   };
 }
 

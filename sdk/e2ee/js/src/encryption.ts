@@ -1,8 +1,9 @@
 import {
   type Attachment, type Client, ClientError, type Committed, type HistoryOptions, type HistoryPage, type InboxOptions, Kind, type MemberChange, type Mentions,
-  type NewRoom, type Result, type SendOptions, type SubscribeOptions, type Subscription, type TimelineOptions, type U64, type U64Like,
+  type FailedEntry, type NewRoom, type Result, type SendOptions, type SubscribeOptions, type Subscription, type TimelineOptions, type U64, type U64Like,
 } from "tigerchat";
 import type { DownloadOptions, UploadOptions } from "tigerchat/attachments";
+import { toFailedEntry } from "./failures.js";
 import { downloadEncrypted, uploadEncrypted } from "./files.js";
 import { storeFailed } from "./host.js";
 import type { EncryptionEvents } from "./messages.js";
@@ -73,6 +74,7 @@ export class Encryption {
   readonly #port: Port;
   readonly #store: Store;
   readonly #texts: Texts;
+  #failed?: readonly FailedEntry[];
 
   constructor(client: Client, port: Port, store: Store, description: Description) {
     this.device = description.device;
@@ -81,6 +83,12 @@ export class Encryption {
     this.#port = port;
     this.#store = store;
     this.#texts = new Texts(port, store);
+    this.on("failed_changed", () => (this.#failed = undefined));
+  }
+
+  /** The refused messages and edits of all encrypted rooms, oldest first. It is the same array until they change. */
+  get failed(): readonly FailedEntry[] {
+    return (this.#failed ??= [...this.#port.failed.values()].map(toFailedEntry));
   }
 
   /** The secret that admits a new device and opens archives. The user should keep it apart from their devices. */
@@ -130,6 +138,16 @@ export class Encryption {
 
   async edit(room: string, seq: U64Like, body: unknown, { mentions }: Mentions = {}): Promise<Committed> {
     return this.#port.run({ send: { ...toDraft(room, body, { parent: seq, mentions }), is_edit: true } });
+  }
+
+  /** Queues an entry of `failed` again, and resolves with its new id. For any other id it does nothing. */
+  retry(id: string): Promise<string | undefined> {
+    return this.#port.retry(id);
+  }
+
+  /** Removes an entry of `failed`, and returns whether it did. */
+  cancel(id: string): Promise<boolean> {
+    return this.#port.discard(id);
   }
 
   /** Encrypts a file under a fresh key, and stores it. The result has that key, so pass it only to this layer's `publish` or `send`. */

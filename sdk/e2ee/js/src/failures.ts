@@ -1,5 +1,6 @@
 // The refused messages and edits, as records in the device's store. The device ignores these records.
-import type { WireError } from "tigerchat";
+import type { FailedEntry, Json, WireError } from "tigerchat";
+import { toError } from "./errors.js";
 import type { Draft, Event, Outcome } from "./messages.js";
 import type { Write } from "./stores/store.js";
 
@@ -16,6 +17,16 @@ export interface Failure {
 export function toFailedDraft(id: string, draft: Draft | undefined, outcome: Outcome): Failure | undefined {
   const isRefused = "Err" in outcome && outcome.Err.name !== "cancelled";
   return isRefused && typeof draft?.body === "string" ? { id, draft, error: outcome.Err, time: Date.now() } : undefined;
+}
+
+/** The failure in the form of the client's `failed`, with the plain body. */
+export function toFailedEntry({ id, draft, error }: Failure): FailedEntry {
+  const params = { room: draft.room, body: JSON.parse(draft.body!) as Json };
+  const parent = draft.parent ? String(draft.parent) : undefined;
+  return {
+    entry: draft.is_edit ? { id, method: "edit", params: { ...params, seq: parent! } } : { id, method: "publish", params: { ...params, parent } },
+    error: toError(error),
+  };
 }
 
 /** The records for the drafts that these events end with a refusal. */

@@ -54,6 +54,8 @@ interface Notices {
 }
 
 export interface EncryptionEvents extends Notices {
+  /** `failed` is another list. */
+  failed_changed: object;
   /** A message or an edit has failed that no call is waiting for, such as one from before a restart. */
   failed: { room: string; body: unknown; error: TigerChatError };
   /** It was closed or removed, or its store has failed. */

@@ -12,7 +12,7 @@ const FAILED_MAX = 1000;
 
 type Discarded = { type: "discarded"; id: string };
 type Broadcast = { input: Input } | { events: (Event | Discarded)[] } | "leading";
-export type PortEvent = Event | Discarded | ({ type: "closed" } & EncryptionEvents["closed"]) | ({ type: "failed" } & EncryptionEvents["failed"]);
+export type PortEvent = Event | Discarded | { type: "failed_changed" } | ({ type: "closed" } & EncryptionEvents["closed"]) | ({ type: "failed" } & EncryptionEvents["failed"]);
 export type Approve = (room: string, readers: Reader[]) => boolean | Promise<boolean>;
 
 export interface Description {
@@ -26,11 +26,13 @@ export class Port {
   /** The drafts in the outbox, and the rooms that the store knows to be encrypted. */
   readonly pending = new Map<string, Draft>();
   readonly pinned = new Set<string>();
-  /** The refused messages and edits, oldest first, until a timeline retries or cancels them. */
+  /** The refused messages and edits, oldest first, until the application retries or cancels them. */
   readonly failed = new Map<string, Failure>();
   /** Its reason is the error that has closed the port. */
   readonly signal: AbortSignal;
   readonly #store: Store;
+  /** The ids of the failures whose retries are being stored. */
+  readonly #retrying = new Set<string>();
   readonly #closing = new AbortController();
   readonly #listeners = new Set<(event: PortEvent) => void>();
   readonly #commands = new Map<string, { command: Command; resolve: (result: never) => void; reject: (error: unknown) => void }>();
@@ -67,6 +69,30 @@ export class Port {
       this.#send({ command: [id, command] });
       this.#commands.set(id, { command, resolve, reject });
     });
+  }
+
+  /** Resolves with the draft's id when it is in the store. */
+  queue(draft: Draft): Promise<string> {
+    const id = crypto.randomUUID();
+    return new Promise((resolve, reject) => {
+      const stop = this.listen((event) => event.type === "queued" && event.id === id && resolve(id));
+      this.run({ send: draft }, id).then(() => resolve(id), reject).finally(stop);
+    });
+  }
+
+  /** Queues a failed draft again, and resolves with its new id. */
+  async retry(id: string): Promise<string | undefined> {
+    const draft = this.failed.get(id)?.draft;
+    if (!draft || this.#retrying.has(id)) return undefined;
+
+    this.#retrying.add(id);
+    try {
+      const queued = await this.queue(draft);
+      await this.discard(id);
+      return queued;
+    } finally {
+      this.#retrying.delete(id);
+    }
   }
 
   /** Resolves when this draft has ended, or the port is closed. */
@@ -137,7 +163,7 @@ export class Port {
   }
 
   #onEvent(event: Event | Discarded): void {
-    if (event.type === "discarded") this.failed.delete(event.id);
+    if (event.type === "discarded" && this.failed.delete(event.id)) notify(this.#listeners, { type: "failed_changed" });
     if (event.type === "queued") this.pending.set(event.id, event.draft);
     if (event.type === "pinned") this.pinned.add(event.room);
     if (event.type === "done") this.#onDone(event.id, event.outcome);
@@ -154,6 +180,7 @@ export class Port {
     if (failure) {
       const { room, body } = failure.draft;
       this.failed.set(id, failure);
+      notify(this.#listeners, { type: "failed_changed" });
       // If the store fails, the next run finds one failure more.
       if (this.failed.size > FAILED_MAX) this.discard(this.failed.keys().next().value!).catch(() => {});
       if (!waiting) notify(this.#listeners, { type: "failed", room, body: JSON.parse(body!) as unknown, error: toError(failure.error) });

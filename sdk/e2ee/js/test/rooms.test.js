@@ -171,3 +171,19 @@ test("the terminal client says that it cannot read the room", async (t) => {
   assert.match(stderr, /end-to-end encrypted, and this program cannot read it/);
   assert.equal(status, 1);
 });
+
+test("refused messages are listed, retried and cancelled without a timeline", async (t) => {
+  const { room, ada, bob } = await pair(t);
+  const counts = [];
+  bob.on("failed_changed", () => counts.push(bob.failed.length));
+  await ada.client.memberSet(room, bob.user, { muted: true });
+  for (const body of ["kept", "dropped"]) await bob.timeline(room).send(body);
+  await bob.flush();
+  assert.deepEqual(bob.failed.map(({ entry, error }) => [entry.params.body, error.reason]), [["kept", "muted"], ["dropped", "muted"]]);
+
+  const [kept, dropped] = bob.failed.map(({ entry }) => entry.id);
+  await ada.client.memberSet(room, bob.user, { muted: false });
+  await Promise.all([bob.retry(kept), bob.retry(kept), bob.cancel(dropped)]);
+  await bob.flush();
+  assert.deepEqual([await bodies(ada, room), counts], [["kept"], [1, 2, 1, 0]]);
+});

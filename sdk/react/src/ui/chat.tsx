@@ -102,7 +102,7 @@ function Sidebar({ visit, layout, onSelect }: ColumnProps): ReactElement {
 function MenuButton({ layout }: { layout: Layout }): ReactElement {
   const { texts } = useUi();
   const { unread } = useInboxes().inbox;
-  const { failed } = useFailed();
+  const { failed } = useFailed(useUi());
   const className = classes("tc-menu", unread + failed.length > 0 && "tc-unread");
   return <IconButton icon="menu" className={className} label={texts.openMenu(unread)} aria-expanded={layout.showsMenu} onClick={() => layout.setMenu(true)} />;
 }

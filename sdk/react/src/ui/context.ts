@@ -2,13 +2,13 @@
 import { createContext, type ReactNode, useContext } from "react";
 import { type Client, ClientError, type InboxRoom } from "tigerchat";
 import type { FilesOption } from "../attachments.js";
-import type { EncryptionOption, useInbox } from "../hooks.js";
+import type { EncryptionOption, FailureSource, useInbox } from "../hooks.js";
 import type { Drafts } from "./composer/drafts.js";
 import type { Parts } from "./parts.js";
 import type { Texts } from "./texts.js";
 
 /** What the components use of the result of `encryption()` from `tigerchat-e2ee`. */
-export type Encryption = NonNullable<EncryptionOption["encryption"] & FilesOption["encryption"]> & Pick<Client, "edit" | "erase"> & {
+export type Encryption = NonNullable<EncryptionOption["encryption"] & FilesOption["encryption"]> & FailureSource & Pick<Client, "edit" | "erase"> & {
   isEncrypted(room: string): boolean;
   createRoom(room: string, settings: { members: string[] }): Promise<unknown>;
 };

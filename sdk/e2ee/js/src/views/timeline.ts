@@ -5,9 +5,6 @@ import type { Port, PortEvent } from "../port.js";
 import { type Content, type Texts, toDraft } from "../texts.js";
 import { DecryptedView } from "./decrypted.js";
 
-/** The failed drafts whose retries are being stored. */
-const retrying = new WeakSet<Draft>();
-
 function withText(content: Content): Content & { text: string } {
   const text = typeof content.body === "object" ? (content.body as { text?: Json } | null)?.text : content.body;
   return { ...content, text: typeof text === "string" ? text : "" };
@@ -47,7 +44,9 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
 
   /** Resolves with the message's id when it is in the store. Its outcome shows in `messages`. */
   async send(body: unknown, options: SendOptions = {}): Promise<string> {
-    return this.#queue(toDraft(this.room, body, { ...options, parent: this.#thread }));
+    const draft = toDraft(this.room, body, { ...options, parent: this.#thread });
+    this.#showEnd();
+    return this.port.queue(draft);
   }
 
   /** Removes a failed message, or a pending one that is not encrypted yet. Returns whether it did. */
@@ -57,10 +56,8 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
 
   async retry(id: string): Promise<void> {
     const draft = this.port.failed.get(id)?.draft;
-    if (draft && !retrying.has(draft)) {
-      retrying.add(draft);
-      await this.#queue(draft).then(() => this.port.discard(id)).finally(() => retrying.delete(draft));
-    }
+    if (draft && !draft.is_edit) this.#showEnd();
+    await this.port.retry(id);
 
     // Reactions and erasures are in the client's outbox. A message or an edit there would be plain text.
     const method = this.#client.failed.find(({ entry }) => entry.id === id)?.entry.method;
@@ -151,18 +148,12 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
     }
   }
 
-  #queue(draft: Draft): Promise<string> {
-    if (this.#timeline.current.hasNewer && !draft.is_edit) {
-      this.#jumps++;
-      // If the read fails, `hasNewer` still leads to the message.
-      void this.jumpTo("end").catch(() => {}).then(() => this.#jumps--);
-    }
+  #showEnd(): void {
+    if (!this.#timeline.current.hasNewer) return;
 
-    const id = crypto.randomUUID();
-    return new Promise((resolve, reject) => {
-      const stop = this.port.listen((event) => event.type === "queued" && event.id === id && resolve(id));
-      this.port.run({ send: draft }, id).then(() => resolve(id), reject).finally(stop);
-    });
+    this.#jumps++;
+    // If the read fails, `hasNewer` still leads to the message.
+    void this.jumpTo("end").catch(() => {}).then(() => this.#jumps--);
   }
 
   #add(id: string, draft: Draft, outcome?: Partial<Message>): void {

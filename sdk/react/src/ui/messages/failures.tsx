@@ -25,7 +25,7 @@ export function Failure({ id, error, retry, cancel }: { id: string; error: Error
 /** The failures of all rooms, also of rooms that the user can no longer open. */
 export function FailuresDialog(): ReactElement {
   const { texts } = useUi();
-  const { failed, retry, cancel } = useFailed();
+  const { failed, retry, cancel } = useFailed(useUi());
   return (
     <Dialog title={texts.unsentTitle} className="tc-wide">
       <ul className="tc-failures">

@@ -22,7 +22,7 @@ export interface RoomListProps {
 export function RoomList({ room, onSelect }: RoomListProps): ReactElement {
   const { texts, attempt, showDialog } = useUi();
   const { inbox, hidden } = useInboxes();
-  const { failed } = useFailed();
+  const { failed } = useFailed(useUi());
 
   const list = (label: string, items: readonly InboxRoom[]): ReactElement => (
     <ul aria-label={label}>{items.map((item) => <RoomItem key={item.room} item={item} isCurrent={item.room === room} onSelect={onSelect} />)}</ul>
