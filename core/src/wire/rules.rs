@@ -120,7 +120,7 @@ pub(crate) struct Rules {
     pub(crate) weighted_entries: bool,
     /// An entry can cut the expired messages of a range of rooms. Before, it cuts those of all.
     pub(crate) sliced_expiry: bool,
-    /// The indexes of new runs say which sectors of a block hold a key.
+    /// The indexes of new runs say which sectors of a block hold a key, and their filters hold stems.
     pub(crate) sector_maps: bool,
     /// Rows record the rooms in which each user has written, and a backfill adds those of earlier history.
     pub(crate) indexes_authors: bool,

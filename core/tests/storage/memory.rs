@@ -300,13 +300,13 @@ fn memory_per_room(messages: u32, is_global: bool) -> Memory {
 #[test]
 fn an_idle_room_with_all_marks_and_settings_takes_at_most_300_bytes() {
     let Memory { total, indexes } = memory_per_room(Limits::dev().marks, false);
-    assert!((100..=300).contains(&(total - indexes)));
+    assert!((100..=300).contains(&total), "{total} bytes, of which {indexes} are in indexes");
 }
 
 #[test]
 fn an_idle_global_room_takes_at_most_300_bytes() {
     let Memory { total, indexes } = memory_per_room(MEMBERS, true);
-    assert!((100..=300).contains(&(total - indexes)));
+    assert!((100..=300).contains(&total), "{total} bytes, of which {indexes} are in indexes");
 }
 
 #[test]

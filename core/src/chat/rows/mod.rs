@@ -28,7 +28,7 @@ use super::ids::{MessageId, Position, RoomId};
 use super::tables::{self, Details, HAS_MEMBER_ROWS, Row as _};
 use super::{Chat, SECOND};
 use crate::errors::ErrorCode;
-use crate::store::rows::{Bytes, ONLY_POINTERS, Source, TEXT, concat, notes_max};
+use crate::store::rows::{Bytes, ONLY_POINTERS, Source, TEXT, concat, notes_max, stemmed};
 use crate::types::TenantId;
 
 /// The first byte of a row's key.
@@ -37,7 +37,7 @@ use crate::types::TenantId;
 pub(super) enum Tag {
     /// A member, by user and by room, and a room's numbers of members.
     Membership = 1,
-    Roster = 2,
+    Roster = stemmed::ROSTER,
     Census = 3,
     /// What has become of a message, and the replies, edits and reactions that belong to it.
     Message = 4,
@@ -63,13 +63,13 @@ pub(super) enum Tag {
     Queued = 16,
     Kept = 17,
     /// The user who set a room's title or `meta`.
-    Setter = 18,
+    Setter = stemmed::SETTER,
     /// An entry of a global room by its id and by its position, and the last stamp of a run.
     Merged = 19,
     Trace = 20,
     Run = 21,
     /// What such an entry has set, and the last entry that has set a member or a setting.
-    Fact = 22,
+    Fact = stemmed::FACT,
     Version = 23,
     /// A global room that was deleted.
     Ended = 24,
@@ -95,7 +95,7 @@ pub(super) enum Tag {
     /// An attachment whose removal is delayed, by its message.
     Expired = 43,
     /// A room in which a user has written, by the user.
-    Author = 44,
+    Author = stemmed::AUTHOR,
     /// A room whose title or `meta` a user has set, by the user.
     Titled = 45,
     /// A member's markers in the threads of a room, by the user.
@@ -117,7 +117,7 @@ pub(super) enum Tag {
     /// A piece of a profile's field.
     Profile = TEXT + 1,
     /// A piece of a room's title or `meta`.
-    RoomText = TEXT + 2,
+    RoomText = stemmed::ROOM_TEXT,
 }
 
 /// The first byte of a note's key.

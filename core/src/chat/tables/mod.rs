@@ -28,6 +28,7 @@ mod rooms;
 mod sizes;
 mod stored_bytes;
 mod threads;
+mod user_counts;
 mod user_sums;
 
 use zerocopy::little_endian::U16;

@@ -3,10 +3,10 @@
 //! Invariant: the counts follow from the rows alone. The quotas come with each command, from the edge's
 //! configuration, so replicas need not agree on a configuration.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::DENSE_ROOMS;
+use super::user_counts::{UserCounts, UserKey};
 use super::user_sums::{UserSums, user_tag};
 use crate::chat::ids::RoomId;
 use crate::chat::names::StoredName;
@@ -49,7 +49,7 @@ type Counts = [u32; 7];
 const TENANTS: usize = 64;
 
 /// A digest in place of a user's name, because each room may have its own creator.
-fn user_key(table: Table, tenant: TenantId, user: &str) -> [u8; 16] {
+fn user_key(table: Table, tenant: TenantId, user: &str) -> UserKey {
     let mut pieces = Pieces::new();
     pieces.put(&[table as u8]);
     pieces.put(&tenant.0.to_le_bytes());
@@ -61,8 +61,8 @@ fn user_key(table: Table, tenant: TenantId, user: &str) -> [u8; 16] {
 pub(crate) struct QuotaUsage {
     /// Sorted by tenant.
     tenants: Vec<(TenantId, Counts)>,
-    /// The counts that are not zero, by [`user_key`].
-    users: BTreeMap<[u8; 16], u32>,
+    /// By [`user_key`].
+    users: UserCounts,
     present: UserSums,
     /// Each room's threads in the table, up to the last room that has had one.
     /// Those of a deleted room are swept later, and no longer count.
@@ -73,7 +73,7 @@ impl QuotaUsage {
     pub(crate) fn new(rooms: u32) -> Self {
         Self {
             tenants: Vec::with_capacity(TENANTS),
-            users: BTreeMap::new(),
+            users: UserCounts::default(),
             present: UserSums::default(),
             threads: Vec::with_capacity(rooms.min(DENSE_ROOMS) as usize),
         }
@@ -98,11 +98,9 @@ impl QuotaUsage {
             self.present.add(user_tag(tenant, &StoredName::of(user)), rows.into());
         } else if !user.is_empty() {
             let key = user_key(table, tenant, user);
-            let count = self.users.entry(key).or_default();
-            change(count);
-            if *count == 0 {
-                self.users.remove(&key);
-            }
+            let mut count = self.users.get(&key);
+            change(&mut count);
+            self.users.set(key, count);
         }
     }
 
@@ -152,7 +150,7 @@ impl QuotaUsage {
             Some(user) if table == Table::Present => {
                 self.present.get(user_tag(tenant, &StoredName::of(user))) as u32
             }
-            Some(user) => self.users.get(&user_key(table, tenant, user)).copied().unwrap_or(0),
+            Some(user) => self.users.get(&user_key(table, tenant, user)),
             None => self.find(tenant).map_or(0, |at| self.tenants[at].1[table as usize]),
         }
     }

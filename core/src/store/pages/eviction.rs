@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use core::sync::atomic::Ordering::Relaxed;
 use core::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize};
 
+use super::state::PageFlag;
 use super::{Pages, TablePage};
 
 /// The most absent rows that one trial records. The next trial finds the others.
@@ -145,7 +146,7 @@ impl Pages {
     pub(crate) fn evict(&mut self, at: TableSlot, stub: &[u8]) -> bool {
         let Some(table) = self.tables.get_mut(at.table) else { return false };
         let state = self.states[at.table].get((at.slot / table.slots_per_page) as usize);
-        if !state.is_some_and(|state| table.packed().can_evict(at.slot, state.is_captured)) {
+        if !state.is_some_and(|state| table.packed().can_evict(at.slot, state.is(PageFlag::Captured))) {
             return false;
         }
 
@@ -184,7 +185,11 @@ impl Pages {
 
         let at = self.locate(page);
         let state = self.states[at.table][at.page as usize];
-        if state.is_saved { state.is_saved_in_part } else { self.tables[at.table].has_evicted(at.page) }
+        if state.is(PageFlag::Saved) {
+            state.is(PageFlag::SavedInPart)
+        } else {
+            self.tables[at.table].has_evicted(at.page)
+        }
     }
 
     /// Completes an encoded page for a checker.

@@ -11,6 +11,7 @@
 pub(crate) mod eviction;
 pub mod log;
 mod packed;
+mod state;
 mod table;
 
 use alloc::boxed::Box;
@@ -20,6 +21,7 @@ use once_cell::race::OnceBox;
 
 use self::eviction::{Residency, TableSlot};
 pub use self::log::PageLog;
+use self::state::{PageFlag, PageState};
 use self::table::Table;
 use crate::prefetch::prefetch;
 
@@ -79,21 +81,6 @@ fn has_table(mask: u64, table: usize) -> bool {
 
 /// The most pages that a step allocates for a new table.
 const NEW_TABLE_PAGES: u32 = 1024;
-
-#[derive(Clone, Copy, Debug, Default)]
-struct PageState {
-    /// The page has changed since the last freeze.
-    is_dirty: bool,
-    /// The page belongs to the current checkpoint and has not been written yet.
-    is_captured: bool,
-    /// The page has been loaded or changed. All other pages are zero.
-    is_used: bool,
-    /// The page has a copy, which is at `saved_at` in [`Pages::saved`].
-    is_saved: bool,
-    /// That copy lacks rows that were evicted.
-    is_saved_in_part: bool,
-    saved_at: u32,
-}
 
 /// A page by its table, and its index in that table.
 #[derive(Clone, Copy, Debug)]
@@ -319,7 +306,7 @@ impl Pages {
     pub fn slot_mut(&mut self, table: usize, slot: u32) -> &mut [u8] {
         self.drop_flat();
         let page = self.tables[table].page_of(slot);
-        if !self.states[table].get(page as usize).is_some_and(|state| state.is_dirty) {
+        if !self.states[table].get(page as usize).is_some_and(|state| state.is(PageFlag::Dirty)) {
             self.touch(TablePage { table, page });
         }
         self.tables[table].slot_mut(slot)
@@ -327,7 +314,7 @@ impl Pages {
 
     /// The slots that may be nonzero, in ascending order. All others are in untouched pages.
     pub fn used_slots(&self, table: usize) -> impl Iterator<Item = u32> {
-        let used = (0..).zip(&self.states[table]).filter(|(_, state)| state.is_used);
+        let used = (0..).zip(&self.states[table]).filter(|(_, state)| state.is(PageFlag::Used));
         let table = &self.tables[table];
         used.flat_map(|(page, _)| table.slots_of(page)).take_while(|slot| *slot < table.shape.slots)
     }
@@ -336,13 +323,14 @@ impl Pages {
     #[inline(never)]
     fn touch(&mut self, at: TablePage) {
         let mut state = *self.state_mut(at);
-        if state.is_captured {
-            state.saved_at = self.save(at);
-            state.is_saved = true;
-            state.is_saved_in_part = self.tables[at.table].has_evicted(at.page);
+        if state.is(PageFlag::Captured) {
+            state.set_saved_at(self.save(at));
+            state.set(PageFlag::SavedInPart, self.tables[at.table].has_evicted(at.page));
         }
 
-        *self.state_mut(at) = PageState { is_dirty: true, is_used: true, ..state };
+        state.set(PageFlag::Dirty, true);
+        state.set(PageFlag::Used, true);
+        *self.state_mut(at) = state;
         self.dirty.push(self.number_of(at));
     }
 
@@ -374,15 +362,18 @@ impl Pages {
         out.append(&mut self.dirty);
         out.sort_unstable();
         for page in &*out {
-            self.state_mut(self.locate(*page)).is_dirty = false;
+            self.state_mut(self.locate(*page)).set(PageFlag::Dirty, false);
         }
     }
 
     /// Preserves a clean page's current contents until it is [written](Self::write).
     pub(super) fn capture(&mut self, page: u32) {
         let state = self.state_mut(self.locate(page));
-        debug_assert!(!state.is_captured && !state.is_dirty, "a page is captured once, at a freeze");
-        state.is_captured = true;
+        debug_assert!(
+            !state.is(PageFlag::Captured) && !state.is(PageFlag::Dirty),
+            "a page is captured once, at a freeze"
+        );
+        state.set(PageFlag::Captured, true);
     }
 
     /// Appends the contents that a page had when it was captured. `stored` is its previous copy, if it needs that.
@@ -391,16 +382,17 @@ impl Pages {
 
         let at = self.locate(page);
         let state = *self.state_mut(at);
-        assert!(state.is_captured, "a page is written once for a checkpoint");
-        *self.state_mut(at) = PageState { is_captured: false, is_saved: false, ..state };
+        assert!(state.is(PageFlag::Captured), "a page is written once for a checkpoint");
+        self.state_mut(at).set(PageFlag::Captured, false);
+        self.state_mut(at).set(PageFlag::Saved, false);
 
         let table = &self.tables[at.table];
-        if !state.is_saved {
+        if !state.is(PageFlag::Saved) {
             return table.encode_page(at.page, stored, out);
         }
 
-        let copy = core::mem::take(&mut self.saved[state.saved_at as usize]);
-        self.spare.push(state.saved_at);
+        let copy = core::mem::take(&mut self.saved[state.saved_at() as usize]);
+        self.spare.push(state.saved_at());
         if table.is_packed(at.page) {
             return table.encode_packed(&copy, stored, out);
         }
@@ -415,7 +407,7 @@ impl Pages {
     pub(super) fn load(&mut self, page: u32, bytes: &[u8]) {
         self.drop_flat();
         let at = self.locate(page);
-        self.state_mut(at).is_used = true;
+        self.state_mut(at).set(PageFlag::Used, true);
         self.tables[at.table].load_page(at.page, bytes);
     }
 

@@ -9,6 +9,30 @@ use crate::prefetch::prefetch;
 const BITS_PER_KEY: usize = 10;
 const PROBES: u32 = 6;
 
+/// The first bytes of the keys that have a [`stem`].
+pub(crate) mod stemmed {
+    pub(crate) const ROSTER: u8 = 2;
+    pub(crate) const SETTER: u8 = 18;
+    pub(crate) const FACT: u8 = 22;
+    pub(crate) const AUTHOR: u8 = 44;
+    pub(crate) const ROOM_TEXT: u8 = 0x82;
+}
+
+/// The bytes of a tag, a room and a position.
+const ENTRY_KEY_BYTES: usize = 1 + 4 + 8;
+
+/// The prefix that a filter may hold in place of a key, once for all keys that share it. It must not change either.
+pub(super) fn stem(key: &[u8]) -> Option<&[u8]> {
+    match *key.first()? {
+        // These rows are only scanned.
+        stemmed::ROSTER | stemmed::AUTHOR => key.get(..1),
+        // The rows of one stem are written or read together.
+        stemmed::FACT => key.get(..ENTRY_KEY_BYTES),
+        stemmed::SETTER | stemmed::ROOM_TEXT => key.get(..key.len() - 1),
+        _ => None,
+    }
+}
+
 /// The position of one bit in a slice of bytes.
 #[derive(Clone, Copy)]
 struct Bit {

@@ -20,7 +20,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-pub(crate) use self::filter::hash as stored_hash;
+pub(crate) use self::filter::{hash as stored_hash, stemmed};
 use self::misses::Misses;
 pub(crate) use self::reader::{Missing, Source};
 pub(crate) use self::row::{Bytes, Life, Owner, concat, pack, unpack};

@@ -111,13 +111,17 @@ impl<'a> Source<'a> {
             return Some(concat(&[value]));
         }
 
+        let stem_hash = filter::stem(key).map(filter::hash);
+        let passes =
+            |bits: &[u8]| filter::passes(bits, hash) || stem_hash.is_some_and(|it| filter::passes(bits, it));
+
         for runs in forest.rows.runs_below_frozen(key).chunks(FILTERS_AHEAD) {
             let mut entries = [None; FILTERS_AHEAD];
             for (entry, run) in entries.iter_mut().zip(runs) {
                 *entry = run.entry_around(key).inspect(|entry| filter::prefetch_probes(&entry.filter, hash));
             }
 
-            for entry in entries.iter().flatten().filter(|entry| filter::passes(&entry.filter, hash)) {
+            for entry in entries.iter().flatten().filter(|entry| passes(&entry.filter)) {
                 let mut found = None;
                 self.with_body(
                     forest,

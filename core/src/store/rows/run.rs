@@ -15,6 +15,8 @@ use crate::wire::codec::{Malformed, Reader};
 
 /// The offsets at the end of a block of short rows take about one in this many bytes.
 const OFFSETS_SHARE: usize = 128;
+/// The index of a run in a merge has space for one more entry in this many.
+const SPARE_SHARE: usize = 16;
 
 /// The index entry of one block.
 #[derive(Clone, Debug)]
@@ -128,7 +130,13 @@ impl Run {
     /// Drops the rows before a key, or all of them.
     pub(super) fn trim(&mut self, until: Option<&Bytes>, writer: &mut Writer) {
         let end = until.map_or(self.entries.len(), |key| self.entry_from(key));
-        self.entries[self.entry_from(&[])..end].iter().for_each(|entry| writer.release(&entry.reference));
+        let start = self.entry_from(&[]);
+        for entry in &mut self.entries[start..end] {
+            writer.release(&entry.reference);
+            // The index of a merge's input is never written again.
+            entry.filter = Box::default();
+            entry.map = SectorMap::default();
+        }
         if let Some(key) = until.filter(|key| **key > self.from) {
             self.from = concat(&[key]);
         }
@@ -140,6 +148,7 @@ impl Run {
             writer.release(&self.index.remove(0).reference);
         }
         self.entries.drain(..dropped);
+        self.entries.shrink_to(self.entries.len() + self.entries.len() / SPARE_SHARE);
     }
 
     /// Loads the next index block, which has this many entries.
@@ -226,6 +235,10 @@ impl Builder {
         let Some(last) = key_at(self.last_offset) else { return Ok(()) };
 
         let reference = writer.make(Kind::Pages, |out| Body::encode(&self.rows, out))?;
+        if writer.maps_sectors {
+            // Releases that know no sector maps know no stems either.
+            self.hash_stems();
+        }
         let filter = filter::build(&self.hashes);
         let counts = core::mem::take(&mut self.counts);
         let map = if writer.maps_sectors { self.sector_map() } else { SectorMap::default() };
@@ -240,6 +253,17 @@ impl Builder {
         self.rows.clear();
         self.hashes.clear();
         Ok(())
+    }
+
+    /// Replaces the hashes of the keys that have a stem with one hash for each stem.
+    fn hash_stems(&mut self) {
+        let mut rest = &self.rows[..];
+        for hash in &mut self.hashes {
+            let row = row::first_row(rest).expect("each hash has a row");
+            *hash = filter::stem(row.key).map_or(*hash, filter::hash);
+            rest = &rest[row.encoded_size()..];
+        }
+        self.hashes.dedup();
     }
 
     /// The sector map of the open block.
@@ -275,6 +299,10 @@ impl Builder {
         if let Some(replaced) = run.index.pop() {
             writer.release(&replaced.reference);
             run.entries.truncate(run.entries.len() - replaced.entries as usize);
+        }
+
+        if run.entries.capacity() < run.entries.len() + self.entries.len() {
+            run.entries.reserve_exact(self.entries.len() + run.entries.len() / SPARE_SHARE);
         }
         run.entries.append(&mut self.entries);
         run.index.append(&mut self.index);

@@ -210,6 +210,28 @@ fn a_filter_passes_about_one_absent_key_in_a_hundred() {
 }
 
 #[test]
+fn keys_with_a_stem_are_found_in_filters_with_and_without_stems() {
+    let mut shape = forest(4096).shape().clone();
+    shape.grid.block_sectors = 2;
+    let mut forest = Forest::new(shape);
+    forest.enable_rows();
+    let mut disk = Disk::default();
+    let key = |piece: u8| [super::stemmed::ROOM_TEXT, 7, piece];
+
+    for pieces in [0..8, 8..16, 16..16] {
+        pieces.for_each(|piece| forest.rows.put(&key(piece), FOR_EVER, &[piece]));
+        checkpoint(&mut forest, &mut disk);
+        forest.allows_sector_maps = true;
+    }
+
+    assert!(forest.rows.runs().map(|run| run.entries[0].filter.len()).eq([2, 10]));
+    for piece in 0..=16 {
+        let found = Source::new(&mut disk).get(&forest, &key(piece));
+        assert_eq!(found.map(|value| value[0]), (piece < 16).then_some(piece));
+    }
+}
+
+#[test]
 fn a_scan_reads_no_block_of_the_run_that_is_still_in_memory() {
     let mut forest = forest(4096);
     forest.rows.put(b"ab", FOR_EVER, b"value");
