@@ -63,6 +63,8 @@ impl Chat {
 
         // All state outside the forest is derived from it, as after a restart.
         if self.forest.undo_changes() {
+            let evicted = self.forest.residency().evicted();
+            assert!(evicted == 0, "a command has missed a row while rooms are evicted; a restart refuses it");
             self.clear_indexes();
             checkpoint::reindex(self).expect("the tables were valid before the attempt");
         }

@@ -508,3 +508,21 @@ fn a_retracted_answer_has_only_the_error() {
     assert_eq!(AnswerHead::decode(&mut reader).unwrap().error, Some(ErrorCode::Overloaded));
     assert_eq!(reader.rest(), [0; 5]);
 }
+
+#[test]
+fn a_replica_that_has_missed_a_row_evicts_no_room() {
+    let evicts = |misses: u64| {
+        let mut shard = Harness::new(Limits::tiny());
+        shard.chat = Chat::packed(Limits::tiny(), &LAYOUT);
+        shard.chat.set_release(RELEASE);
+        shard.open("r");
+        assert_eq!(shard.one(Command::Publish(message(key(0, 1), b"{}"))).error, None);
+        shard.flush();
+
+        shard.chat.forest.rows.misses.add(misses);
+        shard.chat.evict_idle(0..u32::MAX);
+        shard.chat.evict_idle(0..u32::MAX);
+        shard.chat.evicted_rows() > 0
+    };
+    assert_eq!([0, 1].map(evicts), [true, false]);
+}
