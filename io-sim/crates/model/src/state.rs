@@ -267,10 +267,18 @@ impl Room {
         own.map(|entry| &**entry).filter(has_text)
     }
 
-    /// The texts and titles of the erased entries.
+    /// The texts and titles of the erased entries. The removal of a file repeats a text in an edit, so another version of
+    /// the same message may still have it.
     pub(crate) fn erased_texts(&self) -> impl Iterator<Item = &str> {
         let entries = self.erased.iter().filter_map(|seq| self.entry(*seq));
-        entries.map(|entry| entry.body.text(if entry.kind == SETTINGS { "title" } else { "text" }))
+        let is_in_other_version = move |edit: &Entry| {
+            let mut versions = self.children(edit.parent, EDIT).chain(self.entry(edit.parent));
+            versions.any(|it| !self.erased.contains(&it.seq) && it.body["text"] == edit.body["text"])
+        };
+
+        entries
+            .filter(move |entry| entry.kind != EDIT || !is_in_other_version(entry))
+            .map(|entry| entry.body.text(if entry.kind == SETTINGS { "title" } else { "text" }))
     }
 
     /// The entries of one kind that name a message as their parent.
