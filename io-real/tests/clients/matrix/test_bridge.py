@@ -100,6 +100,23 @@ def test_files_cross_in_both_directions_and_end_with_their_messages(site):
     wait_until("the store is empty", lambda: not site.bucket.objects())
 
 
+def test_a_removed_file_leaves_matrix_and_the_other_files_stay(site):
+    there, bob = linked(site, "removal")
+    files = [attach(site, "removal", name, name.encode()) for name in ("one.png", "two.png", "three.png")]
+    seq = publish(site, "removal", {"text": "look", "attachments": files}, attachments=[it["id"] for it in files])
+    bob.find(there, "three.png")
+
+    def shown():
+        return set(re.findall(r"\w+\.png", json.dumps([it["content"] for it in bob.events(there)])))
+
+    site.ok("attachment_remove", "ada", room="removal", seq=seq, attachment=files[1]["id"])
+    wait_until("the second file is gone", lambda: shown() == {"one.png", "three.png"})
+    site.ok("attachment_remove", "ada", room="removal", seq=seq, attachment=files[0]["id"])
+    wait_until("the first file is gone", lambda: shown() == {"three.png"})
+    site.ok("erase", "ada", room="removal", seq=seq)
+    wait_until("the last file is gone", lambda: not shown())
+
+
 def test_messages_threads_edits_reactions_and_erasures_reach_matrix(site):
     there, bob = linked(site, "out")
     site.ok("user_set", "ada", name="Ada L.")

@@ -21,14 +21,7 @@ pub(crate) async fn carry(cx: &Context, erasure: &Entry) -> Result {
     let seq = number_in(&erasure.body()["erased"]);
     redact(cx, seq).await?;
     if cx.mapping(seq).is_some_and(|it| it.kind == MESSAGE) {
-        let mut after = 0;
-        while let Some(children) = Some(cx.children(seq, after)).filter(|it| !it.is_empty()) {
-            for child in children {
-                redact(cx, child).await?;
-                after = child;
-            }
-        }
-        return Ok(());
+        return redact_children(cx, seq).await;
     }
     match cx.entry(seq).await? {
         Some(erased) if erased.kind == REACTION => compare_reactions(cx, &erased).await,
@@ -40,20 +33,36 @@ pub(crate) async fn carry(cx: &Context, erasure: &Entry) -> Result {
 /// Redacts an entry's events.
 pub(super) async fn redact(cx: &Context, seq: u64) -> Result {
     let Some(mapping) = cx.mapping(seq) else { return Ok(()) };
-    let room = cx.record().matrix_rooms.get(mapping.room).cloned().unwrap_or_default();
     for event in mapping.events().skip(mapping.is_redacted.into()) {
-        match cx.redact(&room, event).await {
-            Err(failure) if failure.is_refusal() => {
-                // It waits for a bot that has lost its power.
-                if mapping.room == cx.room_index() && failure.errcode == "M_FORBIDDEN" {
-                    RoomState::read(cx, &room).await?.check(&cx.names.bot(), false)?;
-                }
-                cx.report(Report::Skipped(seq, failure));
-            }
-            result => result?,
-        }
+        redact_event(cx, seq, &mapping, event).await?;
     }
     cx.retire(seq, true);
+    Ok(())
+}
+
+pub(super) async fn redact_event(cx: &Context, seq: u64, mapping: &Mapping, event: &str) -> Result {
+    let room = cx.record().matrix_rooms.get(mapping.room).cloned().unwrap_or_default();
+    match cx.redact(&room, event).await {
+        Err(failure) if failure.is_refusal() => {
+            // It waits for a bot that has lost its power.
+            if mapping.room == cx.room_index() && failure.errcode == "M_FORBIDDEN" {
+                RoomState::read(cx, &room).await?.check(&cx.names.bot(), false)?;
+            }
+            cx.report(Report::Skipped(seq, failure));
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+pub(super) async fn redact_children(cx: &Context, seq: u64) -> Result {
+    let mut after = 0;
+    while let Some(children) = Some(cx.children(seq, after)).filter(|it| !it.is_empty()) {
+        for child in children {
+            redact(cx, child).await?;
+            after = child;
+        }
+    }
     Ok(())
 }
 

@@ -8,6 +8,7 @@ mod ghosts;
 pub(crate) mod members;
 mod messages;
 mod position;
+mod removed_files;
 pub(crate) mod sending;
 mod titles;
 
@@ -78,7 +79,11 @@ async fn carry(cx: &Context, entry: &Entry) -> Result {
         MESSAGE | EDIT | REACTION if commands::is_ours(cx, entry) => commands::recognize(cx, entry).await,
         MESSAGE | EDIT | REACTION if entry.erased || entry.origin["superseded"] == true => Ok(()),
         MESSAGE if entry.author == cx.logged_in().await.user && entry.body()["bridge"] == "matrix" => Ok(()),
-        MESSAGE | EDIT | REACTION => messages::carry(cx, entry).await,
+        EDIT => {
+            removed_files::carry(cx, entry).await?;
+            messages::carry(cx, entry).await
+        }
+        MESSAGE | REACTION => messages::carry(cx, entry).await,
         ERASURE => erasures::carry(cx, entry).await,
         MEMBER if entry.erased => {
             cx.update(|it| it.has_missed = true);

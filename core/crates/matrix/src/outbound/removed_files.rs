@@ -1,0 +1,55 @@
+//! Removals of files on their way to Matrix.
+//!
+//! Invariant: an event is redacted only if the cluster no longer serves its file. Any edit can leave a file out.
+
+use serde_json::{Value, json};
+use tigerchat_protocol::errors::ErrorCode;
+
+use super::erasures::{redact_children, redact_event};
+use crate::chat::Entry;
+use crate::failure::{Result, unless_refused};
+use crate::links::Context;
+use crate::media;
+
+/// Redacts the events of the files that an edit has removed. A replacement would leave them in the first version.
+pub(super) async fn carry(cx: &Context, edit: &Entry) -> Result {
+    let seq = edit.parent;
+    let Some(mapping) = cx.mapping(seq).filter(|_| edit.body()["attachments"].is_array()) else {
+        return Ok(());
+    };
+    let Some(message) = cx.entry(seq).await? else { return Ok(()) };
+    let room = cx.record().matrix_rooms.get(mapping.room).cloned().unwrap_or_default();
+    let kept = media::files_of(edit);
+
+    let events = core::iter::once(&mapping.event).chain(&mapping.further);
+    for (file, event) in media::files_of(&message).iter().zip(events) {
+        if event.is_empty()
+            || kept.iter().any(|it| it["id"] == file["id"])
+            || !is_removed(cx, seq, file).await?
+        {
+            continue;
+        }
+        let sent = unless_refused(cx.event(&room, event).await)?.flatten();
+        if sent.as_ref().and_then(media::file_in).is_none() {
+            continue;
+        }
+
+        if *event == mapping.event {
+            // Its edits repeat the file.
+            redact_children(cx, seq).await?;
+            redact_event(cx, seq, &mapping, event).await?;
+            cx.retire(seq, true);
+        } else {
+            redact_event(cx, seq, &mapping, event).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn is_removed(cx: &Context, seq: u64, file: &Value) -> Result<bool> {
+    let query = json!({"attachment": file["id"], "seq": seq, "consistency": "linearizable"});
+    match cx.command::<Value>(None, "download", query).await {
+        Err(failure) if failure.temporary || failure.is_room_gone() => Err(failure),
+        result => Ok(result.is_err_and(|failure| failure.kind() == Some(ErrorCode::AttachmentUnknown))),
+    }
+}
