@@ -99,8 +99,8 @@ pub struct FileRemoval<'a> {
     /// The room's epoch and head when the edge read the message.
     pub(crate) epoch: u64,
     pub(crate) head: u64,
-    /// The entry's user wrote the message.
-    pub(crate) is_own: bool,
+    /// The fingerprint of the message's author.
+    pub(crate) author: u64,
     /// The encoded id of the file, and then that of its preview if it has one.
     pub(crate) ids: &'a [u8],
     /// The message's current body without the file.
@@ -116,7 +116,7 @@ impl<'a> FileRemoval<'a> {
     pub(crate) fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
         out.put_u64(self.epoch)?;
         out.put_u64(self.head)?;
-        out.put_u8(self.is_own.into())?;
+        out.put_u64(self.author)?;
         out.put_short(self.ids)?;
         out.put_long(self.body)
     }
@@ -125,13 +125,13 @@ impl<'a> FileRemoval<'a> {
     pub(crate) fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
         let epoch = fields.u64()?;
         let head = fields.u64()?;
-        let is_own @ 0..=1 = fields.u8()? else { return Err(Malformed) };
+        let author = fields.u64()?;
         let ids = fields.short()?;
         if !(1..=Self::IDS_MAX).contains(&AttachmentId::all(ids).len()) {
             return Err(Malformed);
         }
 
-        Ok(Self { epoch, head, is_own: is_own == 1, ids, body: fields.long()? })
+        Ok(Self { epoch, head, author, ids, body: fields.long()? })
     }
 }
 

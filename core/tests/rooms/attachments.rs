@@ -258,3 +258,33 @@ fn a_download_gets_a_longer_lifetime_up_to_the_limit() {
     });
     assert_eq!([longer, longest].map(|end| (end - usual) / 60_000), [55, 355]);
 }
+
+#[test]
+fn an_authors_erasure_reaches_a_moderators_removal_that_has_outlived_the_message() {
+    let harness = &mut harness();
+    add_store(harness, HOUR);
+    let (mut ada, mut bob) = team(harness);
+    ada.ok(harness, "room_update", json!({"room": "team", "retain_bytes": 2_800}));
+    let file = send_file(harness, &mut bob);
+    let fill = |harness: &mut Harness, user: &mut User| {
+        for _ in 0..16 {
+            user.send(harness, "team", &"x".repeat(98));
+        }
+    };
+
+    fill(harness, &mut ada);
+    let edit = ada.ok(harness, "attachment_remove", file.clone());
+    fill(harness, &mut ada);
+    let read =
+        |it: &Value| json!({"room": "team", "from": it["seq"], "limit": 1, "consistency": "linearizable"});
+    assert_eq!(ada.error(harness, "history", read(&file)), "position_gone");
+    restart_from_checkpoint(harness);
+
+    let mut server = harness.user(0, "server");
+    server.ok(harness, "user_delete", json!({"user": "bob", "erase": true}));
+    assert!((0..300).any(|_| {
+        harness.pass(100);
+        server.ok(harness, "user_deletion", json!({"user": "bob"}))["state"] == "done"
+    }));
+    assert_eq!(ada.ok(harness, "history", read(&edit))["messages"][0]["erased"], true);
+}

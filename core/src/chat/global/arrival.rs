@@ -382,9 +382,7 @@ impl Chat {
         }
 
         match (message, erased) {
-            (Some(message), None) => {
-                self.add_part(message, entry.kind, added.position, &entry.key.0, entry.user);
-            }
+            (Some(message), None) => self.add_imported_part(message, &entry, added),
             (None, Some(_)) => {
                 self.put_summary(added, Summary { flags: ERASED, ..Summary::default() });
                 parent.inspect(|parent| self.uncount_reply(*parent));
@@ -410,6 +408,15 @@ impl Chat {
         }
         self.announce_mentions(id, &entry, start, feed);
         Ok(())
+    }
+
+    fn add_imported_part(&mut self, message: MessageId, entry: &Publish<'_>, added: MessageId) {
+        self.add_part(message, entry.kind, added.position, &entry.key.0, entry.user);
+        if entry.kind == KIND_EDIT
+            && let Some(edited) = self.trace(&mut Source::fetched(), message)
+        {
+            self.index_copy(edited.author_fingerprint(), entry.user, added);
+        }
     }
 
     #[inline(never)]

@@ -16,7 +16,7 @@ use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::attachments::{AttachmentId, FileRemoval};
 use crate::wire::chat::{JSON, Outcome, Publish};
-use crate::wire::rooms::Role;
+use crate::wire::rooms::{Role, fingerprint};
 
 impl Chat {
     #[cold]
@@ -31,7 +31,9 @@ impl Chat {
         if !turn.rules.content {
             return Err(ErrorCode::UpgradePending.into());
         }
-        self.require_role(turn, room, entry.user, if removal.is_own { Role::None } else { Role::Moderator })?;
+
+        let is_own = removal.author == fingerprint(entry.user);
+        self.require_role(turn, room, entry.user, if is_own { Role::None } else { Role::Moderator })?;
         self.require_mutable(room)?;
         self.check_basis(room, None)?;
         self.check_removal_edit(turn, room, &Publish { body: removal.body, ..*entry })?;
@@ -57,6 +59,7 @@ impl Chat {
 
         self.change_summary(message, &mut |summary| summary.flags |= FILE_REMOVED);
         self.store_edit(message, entry);
+        self.index_copy(removal.author, entry.user, self.next_entry(room));
         Ok(self.append_as(turn, entry, Stored { body: Some(removal.body), ..Stored::default() }, room, feed))
     }
 

@@ -8,7 +8,7 @@ use zerocopy::IntoBytes as _;
 
 use crate::chat::answer::Page;
 use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
-use crate::chat::ids::{Person, RoomId};
+use crate::chat::ids::{Person, RoomId, Seq};
 use crate::chat::rows::authors::has_text;
 use crate::chat::rows::members::Member;
 use crate::chat::tables::{self, RoomText, records};
@@ -303,11 +303,20 @@ impl Walk<'_, '_> {
 
         self.at.next = self.at.next.get().max(chat.first(id)).into();
         if self.at.next <= head {
+            let range = self.at.next.get()..self.at.next.get() + u64::from(self.steps_left);
+            let copies = blocks.rows(|source| chat.copies_of(source, self.person.user, id, range))?;
+
             let mut entries = history::ascending(chat, id, self.at.next.get(), head, self.steps_left);
             history::read(chat, &mut entries, blocks, |record| {
                 let entry = records::entry(&chat.forest, record)?;
                 let is_spared = spares_settings && !keeps && entry.kind == KIND_ROOM;
-                let is_found = entry.author == self.person.user && has_text(&entry) && !is_spared;
+                // The erasure of a retained message reaches its edits.
+                let is_orphan = self.search == Search::Erasure
+                    && !keeps
+                    && copies.contains(&record.seq)
+                    && !chat.is_retained(chat.entry_at(id, Seq(entry.parent)));
+                let is_found =
+                    (entry.author == self.person.user || is_orphan) && has_text(&entry) && !is_spared;
                 if is_found && self.search == Search::Export && chat.withholds(id) {
                     // An export without these entries would pass for a complete one.
                     self.page.set_error(ErrorCode::PeersAwaited);

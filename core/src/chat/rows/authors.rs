@@ -9,12 +9,12 @@ use core::ops::Range;
 use super::notes::IndexingNote;
 use super::packed::Packed as _;
 use super::people::id_key;
-use super::{Note, Tag, message_of};
+use super::{Note, Tag, message_of, number_of};
 use crate::chat::Chat;
 use crate::chat::ids::{AuthorId, MessageId, Person, Position, RoomId};
 use crate::chat::tables::number;
 use crate::shard::map::SYSTEM;
-use crate::store::rows::{Bytes, Source, stored_hash};
+use crate::store::rows::{Bytes, Source, concat, stored_hash};
 use crate::types::TenantId;
 use crate::wire::chat::{KIND_MESSAGE, MessageEvent};
 use crate::wire::people::{PersonId, person_id};
@@ -51,6 +51,11 @@ pub(crate) fn titled_key(setter: &PersonId, id: RoomId) -> Bytes {
     id_key(Tag::Titled, setter, &id.to_be_bytes())
 }
 
+/// `author` is a fingerprint, because an import does not know a long name. An edit's slot and position follow.
+fn copies_prefix(author: u64) -> Bytes {
+    concat(&[&[Tag::Copied as u8], &author.to_be_bytes()])
+}
+
 /// Whether an entry still has text that its author wrote.
 pub(crate) fn has_text(entry: &MessageEvent<'_>) -> bool {
     if matches!(entry.kind, KIND_MESSAGE | KIND_EDIT | KIND_REACTION) {
@@ -76,6 +81,35 @@ impl Chat {
     pub(in crate::chat) fn index_setter(&mut self, setter: &PersonId, id: RoomId) {
         let life = self.life_in(id);
         self.forest.rows.put(&titled_key(setter, id), life, &[]);
+    }
+
+    /// Records an edit of another user's message. It has that author's text, and retention removes it after the message.
+    #[cold]
+    pub(in crate::chat) fn index_copy(&mut self, author: u64, editor: &str, edit: MessageId) {
+        if self.rules().content && author != fingerprint(editor) {
+            let key =
+                concat(&[&copies_prefix(author), &edit.room.to_be_bytes(), &edit.position.0.to_be_bytes()]);
+            let life = self.life_of(edit);
+            self.forest.rows.put(&key, life, &[]);
+        }
+    }
+
+    /// The positions in a range at which others have edited a user's messages.
+    pub(in crate::chat) fn copies_of(
+        &self,
+        source: &mut Source<'_>,
+        user: &str,
+        id: RoomId,
+        range: Range<u64>,
+    ) -> Vec<u64> {
+        let prefix = concat(&[&copies_prefix(fingerprint(user)), &id.to_be_bytes()]);
+        let mut found = Vec::new();
+        source.scan(&self.forest, &prefix, &range.start.to_be_bytes(), &mut |rest, _| {
+            let position = Some(number_of(rest)).filter(|it| range.contains(it));
+            found.extend(position);
+            position.is_some()
+        });
+        found
     }
 
     /// A room's oldest entry that has not been cut. Unlike [`Self::first`], it does not depend on the retention rules.
@@ -125,6 +159,7 @@ impl Chat {
                 &|_| true,
             );
             add_from(&id_key(Tag::Titled, &person_id(tenant, user), &[]), &|_| true);
+            add_from(&copies_prefix(fingerprint(user)), &|_| true);
             add_from(&super::members::user_prefix(Tag::Membership, tenant, user), &|value| {
                 self.decode_member(value).last_message() > Position::NONE
             });

@@ -112,6 +112,8 @@ pub(super) enum Tag {
     Quoted = 73,
     /// An entry or an author that late reports must not quote.
     Withdrawn = 74,
+    /// A moderator's edit that repeats the text of a message, by that message's author.
+    Copied = 80,
     /// An emoji with its count.
     Emoji = TEXT,
     /// A piece of a profile's field.

@@ -16,7 +16,7 @@ use crate::errors::ErrorCode;
 use crate::wire::attachments::{AttachmentId, FileRemoval};
 use crate::wire::chat::{Key, MessageEvent, Query};
 use crate::wire::page::{PageQuery, Span};
-use crate::wire::rooms::{Annotation, Change, Finding};
+use crate::wire::rooms::{Annotation, Change, Finding, fingerprint};
 
 pub(super) const AUTHOR_OR_MODERATOR: &str =
     "removing another user's file needs a moderator whose token has the right `manage`";
@@ -63,8 +63,9 @@ impl Call<'_> {
         let Remainder { body, preview } =
             current.map(|it| without_file(it.body, &file.id)).unwrap_or_default();
         let ids = [file.id.as_bytes(), preview.as_ref().map_or(&[][..], |it| it.as_bytes())].concat();
+        let author = found.map_or(0, |message| fingerprint(message.author));
         let removal =
-            FileRemoval { epoch: answer.head.epoch, head: answer.head.head, is_own, ids: &ids, body: &body };
+            FileRemoval { epoch: answer.head.epoch, head: answer.head.head, author, ids: &ids, body: &body };
 
         let request = [FileRemoval::MARK, file.id.as_bytes()].concat();
         self.submit_entry(key, (file.seq, &request), Change::RemoveFile(removal), guard)

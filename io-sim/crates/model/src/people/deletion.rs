@@ -17,7 +17,7 @@ use super::export;
 use crate::call::{Answer, Call, Token, When};
 use crate::json::{self, Members as _};
 use crate::refusals::Refusals;
-use crate::state::{ERASURE, MEMBER, REACTION, Role, Room, SECOND, SETTINGS, State};
+use crate::state::{EDIT, ERASURE, MEMBER, REACTION, Role, Room, SECOND, SETTINGS, State};
 use crate::writes;
 use crate::{Setup, Verdict, reads, require};
 
@@ -356,12 +356,18 @@ impl Deletion {
 
         let room = &self.before.rooms[name];
         let (user, body) = (&*self.user, &item["body"]);
+        let erased = body.number("erased");
+        // A moderator's removal of a file repeats the text of the user's message, which may have expired.
+        let copied = room.entry(erased).filter(|it| it.kind == EDIT).map(|it| it.parent);
         let is_due = match item.number("kind") {
             MEMBER if body["role"] == "owner" => {
                 self.appointed.get(name).is_some_and(|it| body["user"] == **it)
             }
             MEMBER => room.standing(user).role.is_member() && *body == json!({"user": user, "role": "none"}),
-            ERASURE => self.erases && room.texts_of(user).any(|entry| entry.seq == body.number("erased")),
+            ERASURE => {
+                self.erases
+                    && room.texts_of(user).any(|entry| entry.seq == erased || copied == Some(entry.seq))
+            }
             _ => false,
         };
         require!(is_due, "entry {} has no cause", item["seq"]);
@@ -369,7 +375,7 @@ impl Deletion {
             return Ok(());
         }
 
-        let is_contested = self.contested.contains(&(name.into(), body.number("erased")));
+        let is_contested = self.contested.contains(&(name.into(), erased));
         item.has_known("author", (!is_contested).then_some(user))
     }
 }
