@@ -24,7 +24,7 @@ pub(super) enum Loss {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Topic {
     Retention,
-    /// Erasures, members and settings, which leave entries in their rooms.
+    /// Erasures, removals of files, members and settings, which leave entries in their rooms.
     Rooms,
     DeletedRooms,
     Blocks,
@@ -54,10 +54,11 @@ pub(super) fn loss_of(action: &Action<'_>) -> Loss {
         Action::Plain(Command::Retain(_)) => Repeat(Topic::Retention),
         Action::Plain(Command::RoomOpen { .. } | Command::Enter { .. } | Command::Leave { .. }) => Nothing,
         Action::Entry(_, change) => match change {
-            Change::Update(_) | Change::Member { .. } | Change::Depart => Repeat(Topic::Rooms),
+            Change::Update(_) | Change::Member { .. } | Change::Depart | Change::RemoveFile(_) => {
+                Repeat(Topic::Rooms)
+            }
             Change::Create { .. } => Report("new rooms"),
             Change::Edit { .. } => Report("edits"),
-            Change::RemoveFile(_) => Report("removals of files"),
             Change::React { .. } => Report("reactions"),
             Change::Report | Change::QuotingReport(_) => Report("reports of abuse"),
             Change::Handshake { .. } => Report("handshakes of encrypted rooms"),

@@ -4,13 +4,15 @@
 //! return the later entries of a global room, so those are named by their ids.
 
 use alloc::collections::BTreeSet;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use serde_json::Value;
 
 use super::{LoggedErasure, LostChange, LostKind, Search};
-use crate::chat::ids::{Position, RoomId};
+use crate::chat::ids::{Position, RoomId, Seq};
+use crate::chat::rows::messages::FILE_REMOVED;
 use crate::chat::tables::{self, records};
 use crate::chat::{SECOND, history};
 use crate::machine::Unanswered;
@@ -19,7 +21,7 @@ use crate::shard::map::SYSTEM;
 use crate::store::rows::Source;
 use crate::wire::chat::KIND_ERASURE;
 use crate::wire::global::Entry;
-use crate::wire::rooms::{KIND_MEMBER, KIND_ROOM, Role, Subject};
+use crate::wire::rooms::{KIND_EDIT, KIND_MEMBER, KIND_ROOM, Role, Subject};
 
 /// What the lost entries of one room have changed.
 pub(super) struct Touched {
@@ -29,6 +31,7 @@ pub(super) struct Touched {
     /// In a global room, the highest stamp of a change of members or settings.
     stamp: u64,
     erased: Vec<u64>,
+    edited: BTreeSet<u64>,
     users: BTreeSet<String>,
     settings: BTreeSet<String>,
     /// Lost entries may have expired, or been erased, whose commands the log no longer has.
@@ -47,6 +50,9 @@ impl Touched {
         match entry.kind {
             KIND_ERASURE => {
                 self.erased.extend(body()["erased"].as_str().and_then(|seq| seq.parse::<u64>().ok()));
+            }
+            KIND_EDIT => {
+                self.edited.insert(entry.parent);
             }
             KIND_MEMBER if entry.erased.is_some() => self.has_erased_member = true,
             KIND_MEMBER => self.users.extend(body()["user"].as_str().map(String::from)),
@@ -94,6 +100,7 @@ impl Search<'_> {
                 first,
                 stamp: 0,
                 erased: Vec::new(),
+                edited: BTreeSet::new(),
                 users: BTreeSet::new(),
                 settings: BTreeSet::new(),
                 has_gap: false,
@@ -194,6 +201,13 @@ impl Search<'_> {
             || self.chat.details(id).last_time.get() > self.since;
         if touched.has_gap && was_used {
             report(LostKind::Other, "any erasures, removals and roles in expired entries", 0);
+        }
+
+        // An edit does not show whether it was a removal, so the operator decides.
+        for &seq in &touched.edited {
+            if self.chat.summary(&mut source, self.chat.entry_at(id, Seq(seq))).shows(FILE_REMOVED) {
+                report(LostKind::Other, &format!("any removal of a file from message {seq}"), 0);
+            }
         }
 
         for user in &touched.users {

@@ -12,14 +12,16 @@ use crate::machine::{At, Machine as _};
 use crate::shard::limits::Limits;
 use crate::shard::lineage::{ForkPlan, Survivor};
 use crate::shard::map::SYSTEM;
-use crate::wire::attachments::{AttachmentChange, Upload};
+use crate::wire::attachments::{AttachmentChange, AttachmentId, FileRemoval, Upload};
 use crate::wire::chat::{Command, Erase, JSON, KIND_MESSAGE, Key, MessageEvent, Outcome, Publish};
 use crate::wire::filter::EventKeys;
 use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
 use crate::wire::people::repair::{ROWS_MAX, UserRow, UserTable, admin_command, member_body};
 use crate::wire::people::{PersonEvent, person_id};
 use crate::wire::retention::Retain;
-use crate::wire::rooms::{Change, KIND_MEMBER, MemberList, RoomKind, Settings, Subject, encode_erasure};
+use crate::wire::rooms::{
+    Change, Guard, KIND_EDIT, KIND_MEMBER, MemberList, RoomKind, Settings, Subject, encode_erasure,
+};
 use crate::wire::splits::SplitStep;
 use crate::wire::stores::AttachmentPage;
 
@@ -54,7 +56,7 @@ impl Shard {
     }
 
     #[track_caller]
-    fn execute(&mut self, command: &[u8]) {
+    fn execute(&mut self, command: &[u8]) -> Outcome {
         self.disk.flush(&mut self.chat, self.op + 1);
         self.op += 2;
         let at = At { op: self.op, index: 0, time: time_of(self.op) };
@@ -64,7 +66,9 @@ impl Shard {
         let mut reply = Vec::new();
         self.feed.clear();
         self.chat.apply(at, 1, command, &mut reply, &mut self.feed);
-        assert_eq!(Outcome::decode(&mut Reader::new(&reply)).unwrap().error, None);
+        let outcome = Outcome::decode(&mut Reader::new(&reply)).unwrap();
+        assert_eq!(outcome.error, None);
+        outcome
     }
 
     #[track_caller]
@@ -314,6 +318,25 @@ fn a_deletion_leaves_out_what_another_step_removes() {
     let Verdict::Repeat { orders, .. } = &deletion.verdict else { panic!("{deletion:?}") };
     assert!(orders.iter().all(|order| order.room().is_none()));
     assert_eq!(shard.erased("old"), [true]);
+}
+
+#[test]
+fn a_lost_removal_of_a_file_is_listed_with_its_message() {
+    let mut old = Shard::new(4);
+    let upload = Upload { keep_s: 60_u32.into(), ..Upload::default() };
+    let upload = Action::Attachment(Subject { room: "old", ..ZED }, AttachmentChange::Upload(&upload));
+    let granted = old.execute(&admin_command(upload, None));
+    let ids = &granted.chain.0[..size_of::<AttachmentId>()];
+    let guard = Guard { attachments: Some(ids), ..Guard::default() };
+    let sent = old.execute(&admin_command(Action::Plain(Command::Publish(old.message("old"))), Some(guard)));
+
+    let fork = old.fork();
+    let edit = Publish { kind: KIND_EDIT, parent: sent.seq, ..old.message("old") };
+    let removal = FileRemoval { epoch: sent.epoch, head: sent.seq, author: 1, ids, body: b"1" };
+    old.act(Action::Entry(edit, Change::RemoveFile(removal)));
+
+    let expected = format!("any removal of a file from message {} of room old of tenant 1", sent.seq);
+    assert!(old.witness(fork).changes.iter().any(|it| describe(it) == expected));
 }
 
 #[test]
