@@ -41,6 +41,8 @@ impl Standing {
     /// Counts another user's reply. Returns false if its parent must be read again.
     pub(super) fn count_reply(&mut self, parent: &mut Message) -> bool {
         match self {
+            // A thread that began before shard release 3 never has unread replies, and only a page shows that.
+            Self::Member if parent.unread_replies == 0 && parent.replies > 1 => return false,
             Self::Member => parent.unread_replies = (parent.unread_replies + 1).min(REPLIES_COUNTED),
             Self::Visitor => {}
             Self::Unknown => {

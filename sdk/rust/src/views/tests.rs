@@ -142,18 +142,20 @@ fn an_own_reaction_counts_once_from_its_call_whether_its_receipt_or_its_entry_co
 }
 
 #[test]
-fn the_reply_of_a_blocked_user_is_not_unread() {
-    let mut state = TimelineState::new("a", TimelineOptions::default(), "bob");
-    state.set_features(&["attention".into()]);
-    state.set_blocked(Arc::new(["ada".into()].into()));
-    state.reset(page(5, 5));
-    state.on_event(Event::Output(&Output::Inbox("a".into(), Some(parse(json!({"head": 5}))))));
+fn a_page_decides_on_the_first_unread_reply_of_an_earlier_thread() {
+    for (earlier, stale, unread) in [(0, None, 1), (2, Some(Stale::Message(5)), 0)] {
+        let mut page = page(5, 5);
+        page.messages[0].replies = earlier;
+        let mut state = TimelineState::new("a", TimelineOptions::default(), "bob");
+        state.set_features(&["attention".into()]);
+        state.reset(page);
+        state.on_event(Event::Output(&Output::Inbox("a".into(), Some(parse(json!({"head": 5}))))));
 
-    let mut reply = message(6);
-    reply["parent"] = json!(5);
-    state.apply(parse(reply));
-    let parent = state.value().messages.remove(0);
-    assert_eq!((parent.replies, parent.unread_replies), (1, 0));
+        let mut reply = message(6);
+        reply["parent"] = json!(5);
+        assert_eq!(state.apply(parse(reply)), stale);
+        assert_eq!(state.value().messages[0].unread_replies, unread);
+    }
 }
 
 #[test]

@@ -500,9 +500,7 @@ impl TimelineState {
         };
 
         let is_own = entry.author == self.own.user;
-        let is_blocked = self.blocked.contains(&entry.author);
-        let is_unread_reply =
-            entry.kind == EntryKind::Message && !is_own && !is_blocked && self.has_feature("attention");
+        let is_unread_reply = entry.kind == EntryKind::Message && !is_own && self.has_feature("attention");
         let hides_reactions = self.has_feature("accounts");
         let row = &mut self.rows[at];
         if entry.kind == EntryKind::Reaction && is_own {
@@ -515,7 +513,7 @@ impl TimelineState {
             return None;
         }
 
-        let is_current = if entry.kind == EntryKind::Reaction && is_blocked {
+        let is_current = if entry.kind == EntryKind::Reaction && self.blocked.contains(&entry.author) {
             // The server may have been upgraded since it listed its features, so without this one a page decides.
             hides_reactions
         } else {
