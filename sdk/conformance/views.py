@@ -1,4 +1,4 @@
-"""A driver's timelines and inboxes, and their comparison with the server's state."""
+"""A driver's views, and their comparison with the server's state."""
 
 import os
 import time
@@ -146,3 +146,28 @@ class Inbox(View):
         )
         assert actual == expected and not value.get("has_more")
         return actual
+
+
+class Room(View):
+    def __init__(self, driver, device, room):
+        super().__init__(driver, device, "room", room=room)
+        self.room = room
+
+    def compare(self):
+        actual = self.ready()["info"]
+        expected = self.device("room_info", room=self.room, consistency="linearizable")
+        for name in ("title", "meta", "role"):
+            assert (actual.get(name) or None) == (expected.get(name) or None)
+
+
+class Members(View):
+    def __init__(self, driver, device, room):
+        super().__init__(driver, device, "members", room=room)
+        self.room = room
+
+    def compare(self):
+        actual, expected = (
+            [(member["user"], member["role"]) for member in page.get("members") or []]
+            for page in (self.ready(), self.device("members", room=self.room, consistency="linearizable"))
+        )
+        assert actual == expected

@@ -61,6 +61,11 @@ func (c *Client) onInboxChange(change InboxChange) {
 	}
 	for timeline := range c.timelines {
 		if timeline.room == change.Room {
+			timeline.view.locked(func() {
+				if change.Removed || change.Role != timeline.state.role {
+					timeline.state.role = ""
+				}
+			})
 			timeline.view.retryNow()
 		}
 	}

@@ -179,6 +179,10 @@ func New(ctx context.Context, config Config) (*Client, error) {
 		c.adopt(owner{config.User, config.TenantID})
 	}
 
+	if recent.isDurable {
+		loaded := recent.all()
+		c.workers.Go(func() { c.refreshCopies(loaded) })
+	}
 	c.workers.Go(c.run)
 	c.saver.Go(c.saveViews)
 	return c, nil
@@ -292,7 +296,13 @@ func (c *Client) attempt(ctx context.Context, call *call) (json.RawMessage, erro
 	if err != nil {
 		return nil, err
 	}
-	return conn.roundTrip(ctx, conn.callSlots, call.method, members.target(call.method), members)
+
+	to := members.target(call.method)
+	result, err := conn.roundTrip(ctx, conn.callSlots, call.method, to, members)
+	if err == nil && call.method == string(MethodErase) {
+		c.recent.erase(to.room, members.number("seq"))
+	}
+	return result, err
 }
 
 // edgeURLs gives each edge the scheme, with or without TLS, and the route.

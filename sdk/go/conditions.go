@@ -164,9 +164,15 @@ type target struct {
 func (p params) target(method string) target {
 	t := target{needsFeature: p.hasConditions(method) || p.feature(method) != "" || lateKeyMethods[method]}
 	// The edge refuses members that do not decode.
-	var epoch json.Number
 	json.Unmarshal(p["room"], &t.room)
-	json.Unmarshal(p["epoch"], &epoch)
-	t.epoch, _ = strconv.ParseUint(string(epoch), 10, 64)
+	t.epoch = p.number("epoch")
 	return t
+}
+
+// number returns zero for a member that is absent or does not decode.
+func (p params) number(name string) uint64 {
+	var text json.Number
+	json.Unmarshal(p[name], &text)
+	number, _ := strconv.ParseUint(string(text), 10, 64)
+	return number
 }

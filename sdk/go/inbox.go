@@ -108,8 +108,7 @@ func (i *InboxView) keep() {
 	var page *InboxPage
 	i.view.locked(func() {
 		if l := &i.list; i.view.status == ViewReady && !i.view.isCached && !l.isHidden {
-			rooms := slices.Clone(l.rooms[:min(len(l.rooms), l.pageSize)])
-			page = &InboxPage{Rooms: rooms, Unread: l.unread, Mentions: l.mentions, More: l.hasMore || len(rooms) < len(l.rooms)}
+			page = l.firstPage()
 		}
 	})
 	if page != nil {
@@ -177,6 +176,11 @@ type inboxList struct {
 	isStale bool
 	// pushes arrived during the listing in flight, and may be newer than it. It is nil between listings.
 	pushes map[string]InboxChange
+}
+
+func (l *inboxList) firstPage() *InboxPage {
+	rooms := slices.Clone(l.rooms[:min(len(l.rooms), l.pageSize)])
+	return &InboxPage{Rooms: rooms, Unread: l.unread, Mentions: l.mentions, More: l.hasMore || len(rooms) < len(l.rooms)}
 }
 
 func (l *inboxList) grow() {

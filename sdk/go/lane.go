@@ -166,6 +166,9 @@ func (l *lane) settle(pending *Pending, answer reply) bool {
 		if l.isMarkers {
 			err = json.Unmarshal(answer.result, &pending.marker)
 		}
+		if pending.message.Method == MethodErase {
+			l.outbox.client.recent.erase(l.room, pending.message.Target)
+		}
 		l.outbox.finish(pending, receipt, err)
 		l.window, l.pauses = min(l.window+1, l.windowMax()), backoff{}
 	case refusal.Temporary, refusal.Code == ErrKeyTooOld, refusal.Code == ErrKeyFromFuture:

@@ -12,7 +12,7 @@ import (
 // Pending is a message in the outbox.
 type Pending struct {
 	outbox *outbox
-	// Only the room's lane changes message, and it holds the outbox's lock for that.
+	// After the first login only the room's lane changes message, and it holds the outbox's lock for that.
 	message Message
 	// uncertain is whether an attempt under the current key may have been stored.
 	uncertain bool

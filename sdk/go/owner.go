@@ -34,6 +34,7 @@ func (c *Client) identify(ctx context.Context, conn *conn, token string) error {
 	c.mu.Lock()
 	expected := c.owner
 	isNewToken := token != c.token
+	isFirst := c.token == ""
 	c.mu.Unlock()
 
 	found := owner{User: conn.session.User}
@@ -53,6 +54,38 @@ func (c *Client) identify(ctx context.Context, conn *conn, token string) error {
 		return fmt.Errorf("%w: %v instead of %v", ErrUserChanged, found, expected)
 	case expected.User == "":
 		c.adopt(found)
+	}
+	if isFirst {
+		return c.outbox.claim(c.knownOwner())
+	}
+	return nil
+}
+
+// claim stores the owner of the entries that have none, so that no later user sends what this client leaves unsent.
+// It runs before the first connection is used, so no lane is sending.
+func (o *outbox) claim(account owner) error {
+	if err := o.takeTurn(o.client.ctx); err != nil {
+		return err
+	}
+	defer o.endTurn()
+
+	o.mu.Lock()
+	entries := slices.Concat(inOrder(o.messages), inOrder(o.markers))
+	o.mu.Unlock()
+
+	for _, p := range entries {
+		if p.message.User != "" {
+			continue
+		}
+		message := p.message.ownedBy(account)
+		if err := o.put(o.client.ctx, storedEntry{Message: message}); err != nil {
+			o.client.fail(fmt.Errorf("storing a message's owner: %w", err))
+			return err
+		}
+
+		o.mu.Lock()
+		p.message = message
+		o.mu.Unlock()
 	}
 	return nil
 }

@@ -62,6 +62,8 @@ type recentViews struct {
 	lastUsed  uint64
 	// unsaved has the keys whose value in the store is out of date.
 	unsaved map[storedKey]bool
+	// needsScrub means that the next write may leave erased text in the store's free space.
+	needsScrub bool
 }
 
 func loadRecentViews(ctx context.Context, config Config) (r *recentViews, err error) {
@@ -215,7 +217,9 @@ func (r *recentViews) save(ctx context.Context) error {
 	r.mu.Lock()
 	keys := maps.Clone(r.unsaved)
 	views := maps.Clone(r.views)
+	needsScrub := r.needsScrub
 	clear(r.unsaved)
+	r.needsScrub = false
 	r.mu.Unlock()
 	if len(keys) == 0 {
 		return nil
@@ -231,7 +235,11 @@ func (r *recentViews) save(ctx context.Context) error {
 		}
 	}
 
-	if err := r.store.PutViews(ctx, values); err != nil {
+	err := r.store.PutViews(ctx, values)
+	if err == nil && needsScrub {
+		err = r.store.Scrub(ctx)
+	}
+	if err != nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		maps.Copy(r.unsaved, keys)

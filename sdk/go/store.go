@@ -26,7 +26,8 @@ type ViewStore interface {
 	LoadViews(ctx context.Context) (map[string][]byte, error)
 	// PutViews adds or replaces these values, and deletes the keys whose value is nil.
 	PutViews(ctx context.Context, views map[string][]byte) error
-	// Scrub overwrites what is left of deleted data, if the store can. [Client.Logout] calls it.
+	// Scrub overwrites what is left of deleted data, if the store can. [Client.Logout] calls it, and so does a client
+	// that has read its stored copies again.
 	Scrub(ctx context.Context) error
 }
 

@@ -107,3 +107,34 @@ func TestAnErasureReachesTheCopyOfAClosedTimeline(t *testing.T) {
 	snapshot := must(client.Timeline("r", nil)).Snapshot()
 	equal(t, []any{snapshot.Cached, ids(snapshot.Messages)}, []any{true, "[3:5]"})
 }
+
+func TestOwnErasuresReachTheCopyOfAClosedTimeline(t *testing.T) {
+	e := newFakeEdge(t)
+	client := e.connected(Config{})
+	e.timeline(client).Close()
+	e.reply(e.expect("unsubscribe"), "{}")
+
+	direct := background(func() (Receipt, error) { return client.Erase(e.ctx, "r", 4) })
+	e.reply(e.expect("erase"), "{}")
+	must(direct())
+	queued := must(client.EnqueueErase(e.ctx, "r", 5))
+	e.reply(e.expect("erase"), "{}")
+	must(queued.Wait(e.ctx))
+
+	snapshot := must(client.Timeline("r", nil)).Snapshot()
+	equal(t, []any{snapshot.Cached, ids(snapshot.Messages)}, []any{true, "[]"})
+}
+
+func TestTheFirstLoginClaimsTheMessagesThatStillWait(t *testing.T) {
+	e := newFakeEdge(t)
+	store := new(MemoryStore)
+	ada := e.start(Config{Store: store})
+	must(ada.Enqueue(e.ctx, "r", "in flight"))
+	must(ada.Enqueue(e.ctx, "r", "waiting"))
+	e.login("ada", "c1")
+	e.expect("publish")
+	ada.Close()
+
+	equal(t, len(e.start(Config{Store: store, User: "bob"}).Recovered()), 0)
+	equal(t, len(must(store.Load(e.ctx))), 2)
+}

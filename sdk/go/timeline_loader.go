@@ -62,6 +62,7 @@ func (l *loader) followOn(conn *conn) error {
 	l.keep()
 	l.view.change(func() {
 		l.loader = l
+		l.state.role = ""
 		l.view.setStatus(ViewReady, nil)
 	})
 
@@ -293,6 +294,10 @@ func (l *loader) extend(ctx context.Context, side side, position uint64) error {
 
 // apply takes an entry, and reads its message again if the entry does not tell the new state.
 func (l *loader) apply(event *Event) (err error) {
+	if err := l.learnRole(event); err != nil {
+		return err
+	}
+
 	var needed stale
 	l.view.change(func() { needed = l.state.apply(event) })
 	if needed.parentOf != 0 {
@@ -307,6 +312,19 @@ func (l *loader) apply(event *Event) (err error) {
 	if needed.message != 0 {
 		_, err = l.refresh(needed.message, 1)
 	}
+	return err
+}
+
+// learnRole reads the user's role if it is unknown, and decides whether this entry is an unread reply.
+func (l *loader) learnRole(event *Event) error {
+	var isNeeded bool
+	l.view.locked(func() { isNeeded = l.state.role == "" && l.state.mayBeUnreadReply(event) })
+	if !isNeeded {
+		return nil
+	}
+
+	info, err := l.client.RoomInfo(l.ctx, l.room)
+	l.view.locked(func() { l.state.role = info.Role })
 	return err
 }
 

@@ -129,6 +129,8 @@ type timelineState struct {
 	limit   int
 	user    string
 	blocked map[string]bool
+	// role is empty while it is unknown. Only a member has unread replies.
+	role Role
 
 	omitsReplies, hasNotices bool
 	features                 []string
@@ -351,6 +353,13 @@ func (s *timelineState) apply(event *Event) stale {
 	}
 	s.advance(event.Seq)
 	s.settleChanges(event.Seq)
+	// The inbox's push may come only after the next reply.
+	if event.Kind == KindMember {
+		var change struct{ User string }
+		if json.Unmarshal(event.Body, &change) != nil || change.User == s.user {
+			s.role = ""
+		}
+	}
 
 	erased := event.erasedSeq()
 	at, found := s.search(cmp.Or(erased, event.Parent))
@@ -389,6 +398,11 @@ func (s *timelineState) apply(event *Event) stale {
 	return stale{}
 }
 
+func (s *timelineState) mayBeUnreadReply(event *Event) bool {
+	isReply := event.Kind == KindMessage && event.Parent != 0
+	return isReply && event.Author != s.user && s.has(FeatureAttention)
+}
+
 func (s *timelineState) countReply(parent *row, reply *Event) stale {
 	parent.lastReply = reply.Seq
 	message := edit(&parent.message)
@@ -398,7 +412,7 @@ func (s *timelineState) countReply(parent *row, reply *Event) stale {
 		message.Replies = reply.ThreadSeq
 	}
 
-	if s.has(FeatureAttention) && reply.Author != s.user && reply.Seq > parent.threadRead {
+	if s.mayBeUnreadReply(reply) && s.role != RoleNone && reply.Seq > parent.threadRead {
 		message.UnreadReplies = min(message.UnreadReplies+1, unreadRepliesMax)
 	}
 	return stale{}

@@ -41,6 +41,34 @@ def test_a_timeline_without_replies_clears_the_room_but_no_thread(client, device
     assert timeline.assert_current()[0]["unread_replies"] == 1
 
 
+def test_a_reply_of_a_blocked_user_counts_as_in_pages(client, device, room, bob):
+    root = bob("root")["seq"]
+    device("block", user="bob")
+    timeline = Timeline(client, device, room)
+    timeline.assert_current()
+
+    # The second reply arrives after the reads that follow the subscription's start.
+    for _ in range(2):
+        bob("reply", parent=root)
+        timeline.assert_current()
+
+
+def test_only_a_member_has_unread_replies(cluster, client, device, user):
+    room = f"{user}.public"
+    cluster.call("room_create", room=room, key=new_key(), kind="public")
+    cluster.publish(room, "root")
+    timeline = Timeline(client, device, room)
+    timeline.assert_current()
+
+    def reply():
+        cluster.call("publish", room=room, key=new_key(), body="reply", parent="2")
+        return timeline.assert_current()[0]["unread_replies"]
+
+    assert [reply(), reply()] == [0, 0]
+    cluster.call("member_set", room=room, key=new_key(), user=user)
+    assert reply() == 1
+
+
 def test_a_thread_that_was_read_elsewhere_while_offline(cluster, proxy, client, device, room, bob):
     root = bob("root")["seq"]
     reply = bob("reply", parent=root)["seq"]

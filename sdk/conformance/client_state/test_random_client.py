@@ -11,8 +11,9 @@ import pytest
 
 from checks import messages
 from cluster import new_key, token
-from views import SEEDS, Inbox, Timeline, eventually, messages_of
+from views import SEEDS, Inbox, Members, Room, Timeline, eventually, messages_of
 
+EDIT = 3
 ROUNDS = 2
 STEPS = 50
 TIMELINES_MAX = 4
@@ -40,6 +41,8 @@ class Run:
         # The room of each message, by its number.
         self.written = {}
         self.cancelled = set()
+        # The room of each edit that was not cancelled, by its text.
+        self.edits = {}
         # The failed messages that were retried or cancelled.
         self.resolved = set()
 
@@ -52,7 +55,9 @@ class Run:
 
     def start(self):
         self.app = self.start_app()
-        self.inbox = Inbox(self.app, self.device)
+        # The other room is thus sometimes without a subscription.
+        self.views = [kind(self.app, self.device, self.rooms[0]) for kind in (Room, Members)]
+        self.views.append(Inbox(self.app, self.device))
         self.timelines = []
         self.open(self.random.choice(self.rooms))
 
@@ -72,6 +77,11 @@ class Run:
         if cancels and timeline.cancel(message):
             self.cancelled.add(number)
 
+    def edit(self, room):
+        text = f"edit {next(self.numbers)}"
+        self.app.change("edit", room, ROOT, body=text)
+        self.edits[text] = room
+
     def resolve(self, command):
         if failed := self.app.failed():
             entry = self.random.choice(failed)
@@ -80,6 +90,7 @@ class Run:
             self.resolved.add(number)
             if command == "failed_cancel":
                 self.cancelled.add(number)
+                self.edits.pop(str(entry.get("body")), None)
 
     def backend(self, method, room, **params):
         return self.cluster.call(method, room=room, key=new_key(), **params)
@@ -109,7 +120,7 @@ class Run:
             (20, lambda: self.send(timeline)),
             (3, lambda: self.send(timeline, padding=17_000)),
             (3, lambda: self.send(timeline, cancels=True)),
-            (3, lambda: self.app.change("edit", room, ROOT, body=text)),
+            (3, lambda: self.edit(room)),
             (4, lambda: self.app.change("react", room, ROOT, emoji="👍", remove=pick([True, False]))),
             (5, lambda: self.resolve("failed_retry")),
             (2, lambda: self.resolve("failed_cancel")),
@@ -118,6 +129,7 @@ class Run:
             (8, lambda: self.backend("publish", room, body=text, parent=pick(["0", ROOT]))),
             (2, lambda: self.change_foreign_message(room, "edit", body=text)),
             (2, lambda: self.change_foreign_message(room, "erase")),
+            (2, lambda: self.backend("room_update", room, title=text)),
             (10, lambda: self.open(room)),
             (3, lambda: timeline.start("view_jump", at=pick(["end", "unread", ROOT]))),
             (3, lambda: timeline.start("view_load", side=pick(["older", "newer"]))),
@@ -164,18 +176,33 @@ class Run:
         assert all(count == 1 or number in in_doubt for number, count in outcomes.items()), outcomes
         assert all(count == 1 or number in self.resolved for number, count in committed.items()), committed
         self.assert_visible(room, timeline)
+        self.assert_edits_settled(room)
+
+        for view in [timeline, *(it for it in self.timelines if it.query["room"] == room)]:
+            shown = Counter(number_of(it["body"]) for it in messages_of(view.do("view_get")) if it["status"] != "sent")
+            assert shown <= failed, "a view still shows a message that was committed, retried or cancelled"
+
+    def assert_edits_settled(self, room):
+        failed = [it.get("body") for it in self.app.failed()]
+        committed = [it.get("body") for it in self.cluster.history(room) if it["kind"] == EDIT]
+        lost = [text for text, target in self.edits.items() if target == room and text not in failed + committed]
+        assert not lost
 
     def check(self):
         witnesses = {room: Timeline(self.app, self.device, room) for room in self.rooms}
         for room, timeline in witnesses.items():
             eventually(lambda room=room, timeline=timeline: self.assert_visible(room, timeline))
 
+        # Every seed thus has refusals, which the next round retries, cancels and carries across restarts.
+        for timeline in witnesses.values():
+            self.send(timeline, padding=17_000)
+
         self.reconnect()
         for room, timeline in witnesses.items():
             self.backend("member_set", room, user=self.user, role="member")
             eventually(lambda room=room, timeline=timeline: self.assert_settled(room, timeline))
 
-        for view in [*witnesses.values(), *self.timelines, self.inbox]:
+        for view in [*witnesses.values(), *self.timelines, *self.views]:
             view.assert_current()
         for timeline in witnesses.values():
             timeline.do("view_close")

@@ -1,5 +1,7 @@
 """Recent views show at once, and a store's content belongs to one user."""
 
+import contextlib
+
 import pytest
 
 from checks import messages
@@ -11,6 +13,13 @@ def visit(app, device, room):
     for view in (Timeline(app, device, room), Inbox(app, device)):
         view.assert_current()
         view.do("view_close")
+
+
+def has_private_text(folder):
+    # A running client may replace a file during the search, which must then be repeated.
+    with contextlib.suppress(FileNotFoundError):
+        return any(b"private:" in path.read_bytes() for path in folder.rglob("*") if path.is_file())
+    return True
 
 
 def assert_nothing_shows(app, device, room):
@@ -75,6 +84,31 @@ def test_lost_access_drops_the_recent_copy(proxy, start_app, cluster, device, ro
     assert not messages_of(Timeline(app, device, room).do("view_get"))
 
 
+def test_copies_catch_up_without_a_view(cluster, proxy, driver_command, start_app, device, room, user, tmp_path):
+    if driver_command[0] == "node":
+        pytest.skip("TypeScript waits for an hour, so its own tests check this with another clock")
+
+    lost = f"{room}.lost"
+    cluster.call("room_create", room=lost, key=new_key(), members=[user])
+    cluster.publish(lost, "private: lost")
+    cluster.publish(room, "kept", "private: erased")
+    app = start_app()
+    visit(app, device, room)
+    visit(app, device, lost)
+    app.close()
+    assert has_private_text(tmp_path)
+
+    cluster.call("erase", room=room, key=new_key(), seq="3")
+    cluster.call("member_set", room=lost, key=new_key(), user=user, role="banned")
+    cluster.settle()
+    app = start_app()
+    wait_until("the text has left the store", lambda: not has_private_text(tmp_path))
+
+    app.take_offline(proxy)
+    Timeline(app, device, room).expect(("kept", "sent"), (None, "sent"))
+    Inbox(app, device).wait(lambda value: [item["room"] for item in value.get("rooms") or []] == [room])
+
+
 @pytest.mark.parametrize("names_user", [True, False], ids=["named", "unnamed"])
 def test_another_user_leaves_the_store_alone(cluster, proxy, start_app, device, room, bob, used_app, names_user):
     used_app.close()
@@ -105,5 +139,5 @@ def test_a_first_token_of_another_user_sends_nothing(proxy, start_app, device, r
 def test_signing_out_clears_the_store(start_app, device, room, used_app, tmp_path):
     used_app.do("logout")
     used_app.close()
-    assert not [path for path in tmp_path.rglob("*") if path.is_file() and b"private:" in path.read_bytes()]
+    assert not has_private_text(tmp_path)
     assert_nothing_shows(start_app(), device, room)
