@@ -29,6 +29,8 @@ pub struct Builder {
     tokens: Option<TokenSource>,
     store: Option<Stores>,
     open_ledger: Option<OpenLedger>,
+    /// A pointer, so that a program that stores no views does not link their code.
+    start_refreshing: Option<fn(&Client)>,
     recent_views: usize,
     authorities: Option<Vec<u8>>,
     backlog: usize,
@@ -69,6 +71,7 @@ impl Builder {
             tokens: None,
             store: None,
             open_ledger: None,
+            start_refreshing: None,
             recent_views: RECENT_VIEWS,
             authorities: None,
             backlog: 1024,
@@ -125,6 +128,7 @@ impl Builder {
     /// A token of another user closes the client.
     pub fn user(mut self, user: impl Into<String>) -> Self {
         self.config.user = Some(user.into());
+        self.start_refreshing = Some(Client::start_refreshing);
         self
     }
 
@@ -264,7 +268,12 @@ impl Builder {
             }
             .run(),
         );
-        Ok(Client::new(shared))
+
+        let client = Client::new(shared);
+        if let Some(start_refreshing) = self.start_refreshing {
+            start_refreshing(&client);
+        }
+        Ok(client)
     }
 
     fn load_ledger(&mut self, saved: &mut Vec<QueuedWrite>) -> Result<Box<dyn Keeper>, Failure> {

@@ -22,21 +22,31 @@ use crate::{
 #[derive(Clone)]
 pub struct Client(Arc<Owner>);
 
-struct Owner(Arc<Shared>);
+struct Owner {
+    shared: Arc<Shared>,
+    closes_client: bool,
+}
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        self.0.update(|inner| inner.session.close());
+        if self.closes_client {
+            self.shared.update(|inner| inner.session.close());
+        }
     }
 }
 
 impl Client {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self(Arc::new(Owner(shared)))
+        Self(Arc::new(Owner { shared, closes_client: true }))
+    }
+
+    /// A handle for a task that must not keep the client open.
+    pub(crate) fn unowned(&self) -> Self {
+        Self(Arc::new(Owner { shared: self.0.shared.clone(), closes_client: false }))
     }
 
     pub(crate) fn shared(&self) -> &Shared {
-        &self.0.0
+        &self.0.shared
     }
 
     /// Follows a room, from a [`Start`](crate::Start) or with [`SubscribeOptions`]. It completes when an edge has

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 use tigerchat_client::views::{Delivery, InboxOptions, TimelineOptions};
-use tigerchat_client::{Builder, Client, Failure, FileStore, TenantId};
+use tigerchat_client::{Builder, Client, Failure, FileStore, State, TenantId};
 
 /// A copy of a golden store, and an edge that never answers.
 struct Device {
@@ -98,4 +98,11 @@ async fn failed_messages_fill_the_outbox_of_a_timeline_until_they_are_cancelled(
     assert!(client.cancel(client.failed()[0].write.ticket));
     timeline.send("third").await.unwrap();
     assert!(!device.content().contains("refused"));
+}
+
+#[tokio::test]
+async fn a_client_with_stored_views_closes_when_it_is_dropped() {
+    let device = Device::with("records-1");
+    let mut state = device.builder().user("ada").start().unwrap().state();
+    state.wait_for(|state| matches!(state, State::Closed(_))).await.unwrap();
 }

@@ -40,6 +40,7 @@ mod replies;
 mod shared;
 #[path = "sdk/subscription.rs"]
 mod subscription;
+#[expect(dead_code, reason = "only the SDK's own builder starts to refresh copies")]
 #[path = "sdk/views/mod.rs"]
 pub mod views;
 #[path = "sdk/wire.rs"]

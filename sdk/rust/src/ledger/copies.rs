@@ -98,6 +98,28 @@ impl Copies {
         self.evict();
     }
 
+    /// It includes the keys of other owners.
+    pub(crate) fn keys(&self) -> Vec<String> {
+        self.kept.keys().cloned().collect()
+    }
+
+    /// Finds one of the owner's copies by its key, which does not count as a use.
+    pub(crate) fn peek(&self, key: &str) -> Option<&ViewCopy> {
+        self.kept.get(key).filter(|kept| self.owner.owns(&kept.owner)).map(|kept| &kept.copy)
+    }
+
+    /// Replaces or deletes a copy, unless it has changed since it was `old`.
+    pub(crate) fn replace(&mut self, key: &str, old: &ViewCopy, fresh: Option<ViewCopy>) {
+        if self.peek(key) != Some(old) || fresh.as_ref() == Some(old) {
+            return;
+        }
+
+        if let Some((kept, copy)) = self.kept.remove(key).zip(fresh) {
+            self.kept.insert(key.into(), Kept { copy, ..kept });
+        }
+        self.unsaved.insert(key.into());
+    }
+
     pub(crate) fn forget(&mut self, name: &str) {
         self.remove(|kept| kept.copy.name == name);
     }

@@ -12,7 +12,7 @@ use crate::ledger::{Copies, Part, ViewCopy};
 use crate::shared::Event;
 use crate::{Entry, Inbox, InboxRoom, Json, Membership, NotifyLevel, State};
 
-const COPY_NAME: &str = "inbox";
+pub(super) const COPY_NAME: &str = "inbox";
 
 /// A snapshot of an [`InboxView`](super::InboxView).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -10,6 +10,7 @@ mod message;
 mod outdated;
 mod own_writes;
 mod pages;
+mod refresh;
 mod room;
 #[cfg(test)]
 mod tests;
