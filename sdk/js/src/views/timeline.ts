@@ -106,8 +106,14 @@ export class Timeline extends View<TimelineValue> {
   }
 
   /** Moves the read marker of the room, or only that of the thread, to the highest `seq` in `messages`. */
-  async markRead(): Promise<void> {
-    const { epoch, readSeq: seq } = this.#state;
+  markRead(): Promise<void> {
+    return this.markReadUntil(Infinity);
+  }
+
+  /** Like `markRead`, but the marker does not pass this `seq`. */
+  async markReadUntil(limit: string | number): Promise<void> {
+    const { epoch, readSeq } = this.#state;
+    const seq = Math.min(readSeq, Number(limit));
     const { client, room, thread } = this.#source;
     const conditions = client.features.includes("conditions") ? { epoch } : {};
     if (!seq || seq === this.#marked) return;

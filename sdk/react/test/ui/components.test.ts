@@ -33,6 +33,25 @@ test("a thread has its own unread count, and is read and answered by keyboard", 
   await page.locator(".tc-main .tc-message:focus").waitFor();
 });
 
+test("a mention in a thread keeps the room's badge until the user has seen it", async (t) => {
+  const post = await roomWith("mia", "asked");
+  const mentions = ["mia"];
+  await post("Tea?", { parent: await post("Drinks", { mentions }), mentions });
+  const parent = await post("Food");
+  const page = await open(t, { user: "mia" });
+  await button(page, "asked, private, 2 unread, 1 mention").waitFor();
+
+  await button(page, "Go to the first mention").click();
+  await message(page.locator(".tc-thread"), "Tea?").waitFor();
+  await button(page, "asked, private").waitFor();
+
+  await post("Cake?", { parent, mentions });
+  await button(page, "Go to the first mention").waitFor();
+  await button(page, "asked, private, 1 unread, 1 mention").waitFor();
+  await button(message(page, "Food"), "1 reply, 1 unread").click();
+  await button(page, "asked, private").waitFor();
+});
+
 test("the Enter that confirms an input method's text sends nothing", async (t) => {
   await roomWith("aki", "ime");
   const page = await open(t, { user: "aki" });

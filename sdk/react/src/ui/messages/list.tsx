@@ -10,6 +10,7 @@ import { Part } from "../parts.js";
 import { InRoom, useScope } from "../rooms/scope.js";
 import type { Texts } from "../texts.js";
 import { Announcer } from "./announcer.js";
+import { useMentions } from "./mentions.js";
 import { MessageRow } from "./message.js";
 import { usePaging, useTarget } from "./position.js";
 import { useRows } from "./rows.js";
@@ -41,13 +42,14 @@ function List(props: MessageListProps & { root?: Message }): ReactElement {
   const { room, thread, at = "unread", background, root, onOpenThread } = props;
   const { texts, drafts } = useUi();
   const { source, isLocked, reopen } = useScope();
-  const firstMention = useListing(room)?.first_mention;
+  const replies = Boolean(thread) || !onOpenThread;
   const element = useRef<HTMLDivElement>(null);
 
-  const timeline = useTimeline(room, { thread, at, background, replies: Boolean(thread) || !onOpenThread, ...source });
+  const timeline = useTimeline(room, { thread, at, background, replies, ...source });
   const { messages, status, error, cached, hasOlder, hasNewer, retry, cancel } = timeline;
   const { target, show } = useTarget(timeline, props);
-  const { isAtEnd, load, onEdges } = usePaging(timeline, background);
+  const mentions = useMentions(messages, replies);
+  const { isAtEnd, load, onEdges } = usePaging(timeline, background, mentions.readLimit);
 
   const draft = drafts.of(room, thread);
   const fileTarget = useFileTarget(draft);
@@ -67,6 +69,11 @@ function List(props: MessageListProps & { root?: Message }): ReactElement {
     ];
   }
 
+  function showMention(): void {
+    show(mentions.first!);
+    mentions.pass();
+  }
+
   function showLatest(): void {
     show("end");
     element.current!.querySelector<HTMLElement>(".tc-log")!.focus();
@@ -81,10 +88,10 @@ function List(props: MessageListProps & { root?: Message }): ReactElement {
     <div ref={element} className="tc-list" {...fileTarget}>
       {error && <Problem error={error} onRetry={reopen} />}
       <Scroller label={thread ? texts.thread : texts.messages} rows={rows} header={header} target={target} isLive={!hasNewer} onEdges={onEdges} />
-      {!isAtEnd && (
+      {(!isAtEnd || mentions.isInThread) && (
         <div className="tc-jumps">
-          {firstMention && !thread && <Button aria-label={texts.firstMention} title={texts.firstMention} onClick={() => show(firstMention)}>@</Button>}
-          <Button onClick={showLatest}><Icon name="down" />{texts.latest}</Button>
+          {mentions.first && !thread && <Button aria-label={texts.firstMention} title={texts.firstMention} onClick={showMention}>@</Button>}
+          {!isAtEnd && <Button onClick={showLatest}><Icon name="down" />{texts.latest}</Button>}
         </div>
       )}
       {status === "ready" && !cached && !hasNewer && <Announcer messages={messages} />}
