@@ -117,7 +117,7 @@ function ThreadLink({ message: { seq, parent, replies, unreadReplies = 0 }, thre
   const text = replies > 0 ? texts.replies(replies) : texts.showThread;
   return (
     <button type="button" className="tc-replies" aria-label={unreadReplies > 0 ? `${text}, ${texts.unread(unreadReplies)}` : text} onClick={() => onOpenThread(target)}>
-      <Icon name="thread" /><bdi>{text}</bdi>{unreadReplies > 0 && <bdi className="tc-badge">{texts.unread(unreadReplies)}</bdi>}
+      <Icon name="thread" /><bdi>{text}</bdi> {unreadReplies > 0 && <bdi className="tc-badge">{texts.unread(unreadReplies)}</bdi>}
     </button>
   );
 }
