@@ -1,5 +1,5 @@
 // The package's chat, with the demo's texts and parts.
-import { type ReactNode, useEffect, useState } from "react";
+import { type ReactNode, useEffect, useMemo, useState } from "react";
 import { useConnectionState } from "tigerchat-react";
 import { Chat, defaultTexts, type Parts, type Texts, useChatActions } from "tigerchat-react/ui";
 import { type Demo, DemoContext, useDemo } from "./context.js";
@@ -18,7 +18,6 @@ const TEXTS: Partial<Texts> = {
   noSearch: "Search is a service of its own. Build it in services/, and run:\n`tigerchat dev --search http://127.0.0.1:7895`\n"
     + "`tigerchat-search init search --dev`\n`tigerchat-search run --config search/search.toml`",
 };
-const TEXTS_WITHOUT_QUORUM = { ...TEXTS, sending: "Waiting for a quorum" };
 
 interface Greeting {
   notice?: string | Error;
@@ -31,7 +30,10 @@ export function App({ client, user, rename, notice }: Pick<Demo, "client" | "use
   const { room, visit } = useAddress(client);
   const cluster = useCluster(client);
   const device = useDevice(client, hasConnected);
-  const texts = cluster.hasQuorum ? TEXTS : TEXTS_WITHOUT_QUORUM;
+
+  const sending = cluster.hasQuorum ? defaultTexts.sending : "Waiting for a quorum";
+  const noKeys = device.problem ?? defaultTexts.noKeys;
+  const texts = useMemo(() => ({ ...TEXTS, sending, noKeys }), [sending, noKeys]);
 
   return room && (
     <DemoContext.Provider value={{ client, user, room, cluster, device, rename }}>

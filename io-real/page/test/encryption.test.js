@@ -134,4 +134,10 @@ test("without the package, an encrypted room says how to get it and takes no tex
   const page = await open(await profile(t), "ada", "locked");
   await page.getByText("tigerchat dev --encryption").waitFor();
   assert.equal(await page.locator("textarea").count(), 0);
+
+  await button(page, "Join or create a room").click();
+  await page.getByLabel(/^Name/).fill("another");
+  for (const label of ["Create it as a private room", "Encrypt it end to end"]) await page.getByLabel(label).check();
+  await button(page, "Continue").click();
+  await page.getByRole("dialog").getByText("tigerchat dev --encryption").waitFor();
 });

@@ -31,6 +31,8 @@ export interface Ui extends ChatActions {
   parts: Parts;
   lang: string | undefined;
   encryption: Encryption | undefined;
+  /** The application passes `encryption`, which may still be loading. */
+  offersEncryption: boolean;
   isEncrypted: (room: string) => boolean;
   drafts: Drafts;
 }

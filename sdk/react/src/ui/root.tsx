@@ -47,7 +47,9 @@ export function ChatRoot({ className, style, dir, ...props }: ChatRootProps): Re
   );
 }
 
-function Session({ client, texts, parts, lang, encryption, isEncrypted, children }: ChatRootProps & Pick<Ui, "client" | "texts">): ReactElement {
+function Session(props: ChatRootProps & Pick<Ui, "client" | "texts">): ReactElement {
+  const { client, texts, parts, lang, encryption, isEncrypted, children } = props;
+  const offersEncryption = "encryption" in props;
   const state = useConnectionState();
   const [notices, setNotices] = useState<(string | Error)[]>([]);
   const [dialog, setDialog] = useState<ReactNode>();
@@ -64,12 +66,12 @@ function Session({ client, texts, parts, lang, encryption, isEncrypted, children
   }, [client]);
 
   const ui = useMemo<Ui>(() => ({
-    ...actions, client, texts, lang, encryption, drafts,
+    ...actions, client, texts, lang, encryption, offersEncryption, drafts,
     parts: parts ?? {},
     user: client.user ?? "",
     isConnected: state.status === "connected",
     isEncrypted: (room) => Boolean(isEncrypted?.(room) || encryption?.isEncrypted(room)),
-  }), [actions, client, texts, lang, encryption, drafts, parts, state, isEncrypted]);
+  }), [actions, client, texts, lang, encryption, offersEncryption, drafts, parts, state, isEncrypted]);
 
   return (
     <UiContext.Provider value={ui}>

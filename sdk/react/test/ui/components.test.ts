@@ -151,7 +151,9 @@ test("a picture shows its preview, is forwarded, and is removed from its message
   await roomWith("gus", "photos");
   const page = await open(t, { user: "gus", room: "photos" });
   await page.getByText("2 members").waitFor();
-  await page.locator("[type=file]").setInputFiles({ name: "a.png", mimeType: "image/png", buffer: await page.screenshot() });
+  // Only a large file gets a preview.
+  const buffer = Buffer.concat([await page.screenshot(), Buffer.alloc(100_000)]);
+  await page.locator("[type=file]").setInputFiles({ name: "a.png", mimeType: "image/png", buffer });
   await page.locator(".tc-uploads li:not(:has(progress))").waitFor();
   await type(page, "Look");
   const width = () => page.locator(".tc-picture img").evaluate((image: HTMLImageElement) => image.decode().then(() => image.naturalWidth));

@@ -1,5 +1,5 @@
 // Writes that the server has refused. They stay until the user retries or discards them.
-import type { ReactElement } from "react";
+import { type ReactElement, useEffect } from "react";
 import { useFailed } from "../../hooks.js";
 import { Dialog } from "../base/dialog.js";
 import { RoomLabel } from "../base/people.js";
@@ -24,8 +24,10 @@ export function Failure({ id, error, retry, cancel }: { id: string; error: Error
 
 /** The failures of all rooms, also of rooms that the user can no longer open. */
 export function FailuresDialog(): ReactElement {
-  const { texts } = useUi();
+  const { texts, showDialog } = useUi();
   const { failed, retry, cancel } = useFailed(useUi());
+  useEffect(() => void (failed.length === 0 && showDialog(undefined)), [failed, showDialog]);
+
   return (
     <Dialog title={texts.unsentTitle} className="tc-wide">
       <ul className="tc-failures">

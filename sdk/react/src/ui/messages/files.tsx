@@ -70,12 +70,14 @@ function frameOf({ width, height }: Attachment): CSSProperties | undefined {
 }
 
 function Picture({ room, message: { seq }, file }: FileProps): ReactElement {
-  const { texts } = useUi();
-  const { url, error } = useAttachment(room, file, { seq, preview: true, ...useScope().source });
+  const { texts, isConnected } = useUi();
+  const [isShown, setShown] = useState(false);
   const [isBroken, setBroken] = useState(false);
+  // A picture that is missing waits for a connection, and each new connection tries again.
+  const { url, error } = useAttachment(room, isConnected || isShown ? file : undefined, { seq, preview: true, ...useScope().source });
 
   if (error || isBroken) return <div className="tc-picture"><small>{texts.pictureFailed} {error && texts.error(error)}</small></div>;
-  return <div className="tc-picture" style={frameOf(file)}>{url && <img src={url} alt="" onError={() => setBroken(true)} />}</div>;
+  return <div className="tc-picture" style={frameOf(file)}>{url && <img src={url} alt="" onLoad={() => setShown(true)} onError={() => setBroken(true)} />}</div>;
 }
 
 function ForwardDialog({ room, message, file }: FileProps): ReactElement {

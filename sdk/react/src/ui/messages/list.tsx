@@ -59,8 +59,8 @@ function List(props: MessageListProps & { root?: Message }): ReactElement {
   });
 
   function startRows(): Row[] {
-    if (error || hasOlder) return [];
     if (status === "loading") return [{ key: "loading", content: <p className="tc-divider">{texts.loading}</p> }];
+    if (error || hasOlder) return [];
     if (!thread) return [{ key: "start", content: <Part name="RoomStart" props={{ room }}><Introduction /></Part> }];
     if (!root) return [];
     return [
@@ -79,7 +79,9 @@ function List(props: MessageListProps & { root?: Message }): ReactElement {
     element.current!.querySelector<HTMLElement>(".tc-log")!.focus();
   }
 
-  const rows = [...startRows(), ...useRows(timeline, { thread, retry, cancel, onOpenThread })];
+  // The first page arrives before the timeline is ready, and would show at its end before it moves to the target.
+  const shown = status === "loading" ? messages.filter(({ seq }) => !seq) : messages;
+  const rows = [...startRows(), ...useRows({ ...timeline, messages: shown }, { thread, retry, cancel, onOpenThread })];
   if (hasNewer) rows.push({ key: "newer", content: <Button className="tc-page" onClick={() => load(timeline.loadNewer)}>{texts.newer}</Button> });
   const header = hasOlder && <Button className="tc-page" onClick={() => load(timeline.loadOlder)}>{texts.older}</Button>;
 

@@ -20,6 +20,10 @@ interface Window {
   firstUnread?: string;
 }
 
+function isSameDay(a: Date, b: Date): boolean {
+  return a.getDate() === b.getDate() && a.getMonth() === b.getMonth() && a.getFullYear() === b.getFullYear();
+}
+
 /** The other members, by the last message that they have read. */
 function useReaders({ messages, hasNewer }: Window): Map<Message, string[]> {
   const readers = new Map<Message, string[]>();
@@ -45,8 +49,8 @@ export function useRows(window: Window, shared: Omit<MessageProps, "message">): 
     const date = message.time && dateOf(message.time);
     const before = previous?.time && dateOf(previous.time);
 
-    if (date && (before ? before.toDateString() !== date.toDateString() : !hasOlder && !shared.thread)) {
-      const day = date.toDateString() === new Date().toDateString() ? texts.today : date.toLocaleDateString(lang, { dateStyle: "full" });
+    if (date && (before ? !isSameDay(before, date) : !hasOlder && !shared.thread)) {
+      const day = isSameDay(date, new Date()) ? texts.today : date.toLocaleDateString(lang, { dateStyle: "full" });
       rows.push({ key: `day ${message.id}`, content: <p className="tc-divider">{day}</p> });
     }
     if (firstUnread && message.seq === firstUnread) rows.push({ key: UNREAD_ROW, content: <p className="tc-divider tc-new">{texts.new}</p> });

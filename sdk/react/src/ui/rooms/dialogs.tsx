@@ -38,7 +38,7 @@ async function joinOrCreate(client: Client, room: string): Promise<void> {
 }
 
 export function NewRoomDialog({ near, onDone }: NewProps): ReactElement {
-  const { client, user, texts, encryption } = useUi();
+  const { client, user, texts, encryption, offersEncryption } = useUi();
   const [isPrivate, setPrivate] = useState(false);
   const [isEncrypted, setEncrypted] = useState(false);
 
@@ -58,7 +58,7 @@ export function NewRoomDialog({ near, onDone }: NewProps): ReactElement {
       <Field name="room" label={texts.roomName} hint={texts.roomNameRule} title={texts.roomNameRule} required maxLength={128} pattern="#?[A-Za-z0-9._:\-]+" />
       <Field type="checkbox" label={texts.makePrivate} checked={isPrivate} onChange={() => setPrivate(!isPrivate)} />
       {isPrivate && <NamesField label={texts.members} near={near} />}
-      {isPrivate && (encryption || isEncrypted) && <Field type="checkbox" label={texts.makeEncrypted} checked={isEncrypted} onChange={() => setEncrypted(!isEncrypted)} />}
+      {isPrivate && offersEncryption && <Field type="checkbox" label={texts.makeEncrypted} checked={isEncrypted} onChange={() => setEncrypted(!isEncrypted)} />}
     </Dialog>
   );
 }
