@@ -30,6 +30,8 @@ export interface Ui extends ChatActions {
   texts: Texts;
   parts: Parts;
   lang: string | undefined;
+  /** Formats the time of day. Making a formatter takes longer than rendering a message. */
+  clock: Intl.DateTimeFormat;
   encryption: Encryption | undefined;
   /** The application passes `encryption`, which may still be loading. */
   offersEncryption: boolean;

@@ -67,6 +67,7 @@ function Session(props: ChatRootProps & Pick<Ui, "client" | "texts">): ReactElem
 
   const ui = useMemo<Ui>(() => ({
     ...actions, client, texts, lang, encryption, offersEncryption, drafts,
+    clock: new Intl.DateTimeFormat(lang, { timeStyle: "short" }),
     parts: parts ?? {},
     user: client.user ?? "",
     isConnected: state.status === "connected",

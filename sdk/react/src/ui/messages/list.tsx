@@ -1,5 +1,5 @@
 // The messages of a room or a thread.
-import { type ReactElement, useLayoutEffect, useRef } from "react";
+import { memo, type ReactElement, useLayoutEffect, useRef } from "react";
 import { isError, type Message } from "tigerchat";
 import { useTimeline } from "../../hooks.js";
 import { Button, Icon } from "../base/buttons.js";
@@ -12,6 +12,7 @@ import type { Texts } from "../texts.js";
 import { Announcer } from "./announcer.js";
 import { useMentions } from "./mentions.js";
 import { MessageRow } from "./message.js";
+import { type Timeline, usePaced } from "./paced.js";
 import { usePaging, useTarget } from "./position.js";
 import { useRows } from "./rows.js";
 import { type Row, Scroller } from "./scroller.js";
@@ -39,13 +40,18 @@ function ThreadList(props: MessageListProps): ReactElement {
 }
 
 function List(props: MessageListProps & { root?: Message }): ReactElement {
-  const { room, thread, at = "unread", background, root, onOpenThread } = props;
+  const { room, thread, at = "unread", background, onOpenThread } = props;
+  const timeline = useTimeline(room, { thread, at, background, replies: Boolean(thread) || !onOpenThread, ...useScope().source });
+  return <ListView {...props} timeline={usePaced(timeline)} />;
+}
+
+const ListView = memo(function ListView(props: MessageListProps & { root?: Message; timeline: Timeline }): ReactElement {
+  const { room, thread, background, root, timeline, onOpenThread } = props;
   const { texts, drafts } = useUi();
-  const { source, isLocked, reopen } = useScope();
+  const { isLocked, reopen } = useScope();
   const replies = Boolean(thread) || !onOpenThread;
   const element = useRef<HTMLDivElement>(null);
 
-  const timeline = useTimeline(room, { thread, at, background, replies, ...source });
   const { messages, status, error, cached, hasOlder, hasNewer, retry, cancel } = timeline;
   const { target, show } = useTarget(timeline, props);
   const mentions = useMentions(messages, replies);
@@ -99,7 +105,7 @@ function List(props: MessageListProps & { root?: Message }): ReactElement {
       {status === "ready" && !cached && !hasNewer && <Announcer messages={messages} />}
     </div>
   );
-}
+});
 
 function Introduction(): ReactElement {
   const { texts } = useUi();

@@ -34,7 +34,7 @@ function setTabStops(article: HTMLElement, focused: Element | null): void {
 
 export const MessageRow = memo(function MessageRow(props: MessageProps): ReactElement {
   const { message, continues, cancel } = props;
-  const { texts, lang, user, isConnected, attempt, notify } = useUi();
+  const { texts, lang, clock, user, isConnected, attempt, notify } = useUi();
   const { room } = useScope();
   const author = usePerson(message.author || user);
   const element = useRef<HTMLElement>(null);
@@ -49,7 +49,7 @@ export const MessageRow = memo(function MessageRow(props: MessageProps): ReactEl
   const { id, seq, status, time, mentioned, blocked } = message;
   const date = time ? dateOf(time) : undefined;
   const progress = isConnected ? texts.sending : texts.waiting;
-  const when = date?.toLocaleTimeString(lang, { timeStyle: "short" }) ?? progress;
+  const when = date ? clock.format(date) : progress;
   const summary = summaryOf(message, texts);
   const withdraw = (): void => attempt(cancel(id).then((isGone) => isGone || notify(texts.maybeSent)));
 

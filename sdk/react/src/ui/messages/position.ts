@@ -1,14 +1,12 @@
 // Where a message list is in its timeline: jumps, pages, and the read marker.
 import { useEffect, useMemo, useRef, useState } from "react";
-import type { useTimeline } from "../../hooks.js";
 import { useIsPageVisible } from "../base/dom.js";
 import { useUi } from "../context.js";
 import { useScope } from "../rooms/scope.js";
 import type { MessageListProps } from "./list.js";
+import type { Timeline } from "./paced.js";
 import { UNREAD_ROW } from "./rows.js";
 import type { Edges, Target } from "./scroller.js";
-
-type Timeline = ReturnType<typeof useTimeline>;
 
 interface Goal {
   at: string;
