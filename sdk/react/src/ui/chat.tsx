@@ -2,7 +2,7 @@
 import { type KeyboardEvent, type ReactElement, useLayoutEffect, useRef, useState } from "react";
 import { useFailed } from "../hooks.js";
 import { IconButton } from "./base/buttons.js";
-import { classes, focusInput, inertIf, isForInputMethod } from "./base/dom.js";
+import { classes, focusInput, inertIf, isForInputMethod, isTouchScreen } from "./base/dom.js";
 import { Composer } from "./composer/composer.js";
 import { useInboxes, useUi } from "./context.js";
 import { type Layout, useLayout } from "./layout.js";
@@ -59,7 +59,7 @@ function Columns({ room, at, onRoomChange, autoFocus }: Navigation): ReactElemen
   const fallback = visit.room ? undefined : (room ?? inbox.rooms.find((item) => item.room !== visit.left)?.room);
   useLayoutEffect(() => void (fallback && setVisit((old) => ({ ...old, room: old.room ?? fallback }))), [fallback]);
   useLayoutEffect(() => {
-    if ((autoFocus || visit.number > 0) && !visit.at) focusInput(element.current);
+    if (((autoFocus && !isTouchScreen()) || visit.number > 0) && !visit.at) focusInput(element.current);
   }, [visit.number, Boolean(visit.room)]);
 
   function select(next?: string, seq?: string): void {

@@ -13,9 +13,13 @@ export function isForInputMethod({ nativeEvent }: KeyboardEvent): boolean {
   return nativeEvent.isComposing || nativeEvent.keyCode === PROCESS_KEY;
 }
 
+export function isTouchScreen(): boolean {
+  return matchMedia("(pointer: coarse)").matches;
+}
+
 /** On a touch screen, focusing the message box would cover the messages with a keyboard. */
 export function focusInput(within: Element | null | undefined): void {
-  within?.querySelector<HTMLElement>(matchMedia("(pointer: coarse)").matches ? ".tc-log" : "textarea")?.focus();
+  within?.querySelector<HTMLElement>(isTouchScreen() ? ".tc-log" : "textarea")?.focus();
 }
 
 /** A ref that sets `inert`, whose prop has different types in React 18 and 19. */
