@@ -495,6 +495,7 @@ impl Directory {
             is_migrating: self.exists() && !self.spreads && !self.is_complete,
             is_complete: self.is_complete,
             is_extended: self.is_extended,
+            is_upgraded: self.is_upgraded(),
         }
     }
 

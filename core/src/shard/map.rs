@@ -78,6 +78,9 @@ pub struct ShardMap {
     pub is_complete: bool,
     /// Every node has run a binary of release 3 without holding it, so no replica of an earlier one is left.
     pub is_extended: bool,
+    /// The same holds for release 4, and for every edge.
+    #[doc(hidden)]
+    pub is_upgraded: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

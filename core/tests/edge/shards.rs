@@ -16,8 +16,8 @@ use crate::support::cluster::Cluster;
 use crate::support::gateway::Harness;
 use crate::support::users::{User, column, column_of, number};
 
-/// Gives the demo's tenant these shards.
-fn place(harness: &mut Harness, shards: &[u32]) {
+/// A map in which the demo's tenant has these shards.
+fn map_of(shards: &[u32]) -> ShardMap {
     let mut map = ShardMap::default();
     map.is_complete = true;
     map.replicas = (1..=3).map(|shard| (ShardId(shard), (0..3).map(ReplicaId).collect())).collect();
@@ -25,8 +25,33 @@ fn place(harness: &mut Harness, shards: &[u32]) {
         let shards = shards.iter().copied().map(ShardId).collect();
         map.tenants.insert(TenantId(1), TenantShards { shards, is_dedicated: false });
     }
+    map
+}
+
+fn set_map(harness: &mut Harness, map: &ShardMap) {
     let now = harness.cluster.now;
     (0..harness.edges.len()).for_each(|edge| harness.edge(edge).set_shard_map(now, map.clone()));
+}
+
+fn place(harness: &mut Harness, shards: &[u32]) {
+    set_map(harness, &map_of(shards));
+}
+
+/// Tells the edges that every node runs this version.
+pub(crate) fn finish_upgrade(harness: &mut Harness, shards: &[u32]) {
+    let mut map = map_of(shards);
+    map.is_extended = true;
+    map.is_upgraded = true;
+    set_map(harness, &map);
+}
+
+/// Logs a backend in at a new edge, which has opened only shard 1.
+pub(crate) fn backend_at_new_edge(harness: &mut Harness, shards: &[u32]) -> User {
+    let edge = harness.edges.len();
+    harness.add_edge(100 + edge as u64);
+    finish_upgrade(harness, shards);
+    harness.pass(100);
+    harness.user(edge, "server")
 }
 
 pub(crate) fn harness(shards: &[u32]) -> Harness {

@@ -68,6 +68,23 @@ fn a_new_profile_ends_the_mark_and_lets_others_reach_the_new_account() {
 }
 
 #[test]
+fn an_edge_that_has_not_opened_the_rooms_shard_finds_the_successor() {
+    let harness = &mut shards::harness(&[2, 3]);
+    shards::finish_upgrade(harness, &[2, 3]);
+    let mut bob = harness.user(0, "bob");
+    harness.pass(500);
+    let old = open_direct(harness, &mut bob, &["ada"]);
+    delete_ada(harness, json!({}));
+
+    let rooms = ["ada", "bob"].map(|user| {
+        let request = json!({"as": user, "users": ["ada", "bob"]});
+        shards::backend_at_new_edge(harness, &[2, 3]).ok(harness, "direct_open", request)["room"].take()
+    });
+    assert_ne!(rooms[0], old);
+    assert_eq!(rooms[0], rooms[1]);
+}
+
+#[test]
 fn a_user_can_leave_a_group_but_not_a_pair() {
     let harness = &mut harness();
     let mut ada = harness.user(0, "ada");

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use tigerchat_core::chat::Limits;
 use tigerchat_core::edge::EdgeLimits;
+use tigerchat_core::shard::map::bucket_of;
 use tigerchat_core::types::TenantId;
 
 use super::delete_ada;
@@ -29,6 +30,62 @@ fn reported(harness: &mut Harness, field: &str) -> Value {
     let query = json!({"room": "@reports", "current": true, "consistency": "linearizable"});
     let page = harness.user(0, "server").ok(harness, "history", query);
     page["messages"].as_array().unwrap().iter().map(|it| it["body"][field].clone()).collect()
+}
+
+/// A tenant whose reports are on shard 2, and whose first message, on shard 1, has one report.
+struct TwoShards {
+    harness: Harness,
+    order: [u32; 2],
+    message: Value,
+}
+
+fn two_shards() -> TwoShards {
+    let are_reports_first = bucket_of("@reports") < 2048;
+    let order = if are_reports_first { [2, 1] } else { [1, 2] };
+    let room = room(if are_reports_first { 3 } else { 1 }, 0);
+
+    let mut harness = quoting(shards::harness(&order));
+    shards::finish_upgrade(&mut harness, &order);
+    report(&mut harness, &room, "threat");
+    TwoShards { harness, order, message: json!({"room": room, "seq": 1}) }
+}
+
+#[test]
+fn an_edge_that_has_not_opened_the_shard_of_reports_quotes_and_withdraws() {
+    let TwoShards { harness, order, message } = &mut two_shards();
+    let mut reporter = shards::backend_at_new_edge(harness, order);
+    harness.edge(reporter.edge).quote_in_reports(&[TenantId(1)]);
+    reporter.ok(harness, "report", message.clone());
+    assert_eq!(reported(harness, "quote"), json!(["threat", "threat"]));
+
+    shards::backend_at_new_edge(harness, order).ok(harness, "erase", message.clone());
+    harness.pass(500);
+    assert_eq!(reported(harness, "quote"), json!([null, null]));
+}
+
+#[test]
+fn an_erasure_awaits_the_shard_of_reports_after_quotes_are_turned_off() {
+    let TwoShards { harness, message, .. } = &mut two_shards();
+    let server = harness.user(0, "server");
+    harness.edge(0).quote_in_reports(&[]);
+    harness.edge(0).expect_earlier_quotes(&[TenantId(1)]);
+    shards::stop(&mut harness.others[0]);
+
+    harness.send(0, server.connection, &json!({"id": 7, "erase": message}).to_string());
+    harness.pass(500);
+    assert!(harness.frames(server.connection).iter().all(|frame| !frame.contains(r#""erase":"#)));
+    let page = harness.user(0, "server").ok(harness, "history", json!({"room": message["room"]}));
+    assert_eq!(page["messages"][0]["erased"], true);
+}
+
+#[test]
+fn no_report_quotes_while_an_edge_of_an_earlier_version_may_run() {
+    let harness = &mut quoting(shards::harness(&[1]));
+    harness.pass(500);
+    report(harness, "before", "threat");
+    shards::finish_upgrade(harness, &[1]);
+    report(harness, "after", "threat");
+    assert_eq!(reported(harness, "quote"), json!([null, "threat"]));
 }
 
 #[test]
@@ -73,6 +130,7 @@ fn a_message_of_the_largest_size_is_quoted_in_part() {
 #[test]
 fn a_backends_erasure_ends_the_quotes_from_any_shard() {
     let harness = &mut quoting(shards::harness(&[1, 2, 3]));
+    shards::finish_upgrade(harness, &[1, 2, 3]);
     let mut ada = harness.user(0, "ada");
     let mut server = harness.user(1, "server");
     harness.pass(500);

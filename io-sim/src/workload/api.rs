@@ -187,6 +187,8 @@ impl ApiClients {
         (setup.upgrades, setup.repeats_signals) = (migrates, !drawn.hears_once);
         (setup.deletes_at_end, setup.deletes_in_faults) = (random.chance(DELETES), random.chance(DELETES));
         setup.quotes_reports = (setup.deletes_at_end || setup.deletes_in_faults) && random.chance(QUOTES);
+        // Quotes await the directory's upgrade, which the model does not see. It precedes the tenants of a new cluster.
+        setup.quotes_reports &= !(in_cluster && (migrates || drawn.timing.troubled_birth));
         setup.skew = drawn.clocks.is_none().then_some(Duration::from_millis(1));
         setup.kept = match shape.room_messages {
             _ if shape.room_age_s > 0 || drawn.keeping.is_some() => Some(0),

@@ -48,7 +48,7 @@ impl Call<'_> {
         key: Option<Key>,
         answer: &Answer<'_>,
     ) -> Served {
-        if !self.upstream.support.rules().content {
+        if !self.upstream.support.expected_rules().content {
             return Err(ErrorCode::UpgradePending.into());
         }
 

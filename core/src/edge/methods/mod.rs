@@ -153,7 +153,7 @@ impl<'a> Call<'a> {
     }
 
     fn require_attention(&self) -> Result<(), ErrorCode> {
-        if self.upstream.support.rules().attention { Ok(()) } else { Err(ErrorCode::UpgradePending) }
+        if self.upstream.support.expected_rules().attention { Ok(()) } else { Err(ErrorCode::UpgradePending) }
     }
 
     /// The client's conditions.

@@ -72,7 +72,7 @@ impl Call<'_> {
 
     fn delete_user(&mut self, user: &str, mode: DeletionMode, key: Option<Key>) -> Served {
         let variant = mode.has_options().then_some(Variant::Deletion(mode));
-        if variant.is_some() && !self.upstream.support.rules().accounts {
+        if variant.is_some() && !self.upstream.support.expected_rules().accounts {
             return Err(ErrorCode::UpgradePending.into());
         }
 

@@ -20,8 +20,10 @@ pub(crate) struct Reported<'a> {
 }
 
 impl Call<'_> {
+    /// An edge of an earlier version would erase a message, or delete its author, and leave the quote.
     fn quotes_reports(&self) -> bool {
         self.env.quoting_tenants.contains(&self.user.tenant)
+            && self.env.routing.map().is_none_or(|map| map.is_upgraded)
     }
 
     pub(super) fn report(&mut self, key: Option<Key>, seq: u64, reason: &str) -> Served {
@@ -70,7 +72,7 @@ impl Call<'_> {
         // The command names the room and the author a second time, and must still fit in a request.
         let used = body.len() + name_excess(&self.user.name, JSON) + room.len() + author.len();
         let space = (self.env.config.limits.body as usize).saturating_sub(used);
-        let quoted = reported.quoted.filter(|_| self.upstream.support.rules().accounts);
+        let quoted = reported.quoted.filter(|_| self.upstream.support.expected_rules().accounts);
         let object = quoted.and_then(|entry| documents::quote(&entry, space));
 
         let change = quoted.zip(object.as_deref()).map_or(Change::Report, |(entry, object)| {

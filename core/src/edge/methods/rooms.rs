@@ -64,7 +64,7 @@ impl Call<'_> {
 
         // No block applies to a backend.
         let variant = (room.skips_blockers && !user.is_admin).then_some(Variant::SkipsBlockers);
-        if variant.is_some() && !self.upstream.support.rules().accounts {
+        if variant.is_some() && !self.upstream.support.expected_rules().accounts {
             return Err(ErrorCode::UpgradePending.into());
         }
 
@@ -98,7 +98,7 @@ impl Call<'_> {
         is_encrypted: bool,
         variant: Option<Variant>,
     ) -> Served {
-        let variant = variant.filter(|_| self.upstream.support.rules().accounts);
+        let variant = variant.filter(|_| self.upstream.support.expected_rules().accounts);
         let mut list = Vec::new();
         let members = MemberList::encode(users.iter().map(|name| (*name, Role::Member)), &mut list);
         let members = members.map_err(|_| ErrorCode::UserNameInvalid)?;

@@ -46,7 +46,7 @@ impl Edge {
         }
 
         let shard = self.env.routing.route(user.tenant, &successor)?;
-        if !self.open(shard).upstream.support.rules().accounts {
+        if !self.open(shard).upstream.support.expected_rules().accounts {
             return Err(ErrorCode::UpgradePending.into());
         }
         let variant = later.next().map(|_| Variant::FollowsSuccessor);
@@ -67,7 +67,7 @@ impl Edge {
         }
 
         let home = self.env.routing.home(held.user.tenant)?;
-        let knows_all = self.open(home).upstream.support.rules().accounts && !answer.head.more;
+        let knows_all = self.open(home).upstream.support.expected_rules().accounts && !answer.head.more;
         let are_back = knows_all && shown_users(list, answer).iter().all(|it| !it.is_deleted);
         let variant = are_back.then_some(Variant::WantsSuccessor);
         let mut users = BTreeSet::new();

@@ -96,6 +96,12 @@ impl Edge {
         self.env.quoting_tenants = tenants.into();
     }
 
+    /// Names the tenants whose earlier reports may have such a copy, so that a backend's erasure waits for its removal.
+    #[doc(hidden)]
+    pub fn expect_earlier_quotes(&mut self, tenants: &[TenantId]) {
+        self.env.formerly_quoting_tenants = tenants.into();
+    }
+
     /// Names the cluster and its peers. Without that, it can neither create global rooms nor exchange their entries.
     pub fn set_regions(&mut self, regions: Option<Regions>) {
         self.env.regions = regions;

@@ -1,6 +1,6 @@
 //! The withdrawal of an entry's quotes after a backend has erased the entry.
 //!
-//! Invariant: in a tenant whose reports quote, such an erasure succeeds only once its withdrawal is complete.
+//! Invariant: in a tenant that has turned quotes on or off, such an erasure succeeds only once its withdrawal is complete.
 
 use rand_chacha::rand_core::Rng as _;
 
@@ -32,8 +32,9 @@ impl Edge {
             return false;
         }
 
-        // Any other tenant may have had the setting earlier, but its erasures must not depend on a second shard.
-        let waits = self.env.quoting_tenants.contains(&erase.tenant);
+        // Any other tenant may have removed the setting, but its erasures must not depend on a second shard.
+        let waits = self.env.quoting_tenants.contains(&erase.tenant)
+            || self.env.formerly_quoting_tenants.contains(&erase.tenant);
         let number = if waits { self.block_copies.start((waiter, shard, *outcome), 1) } else { UNAWAITED };
         let withdrawal = Withdrawal {
             room: erase.room,
@@ -69,7 +70,7 @@ impl Edge {
         let waiter = Waiter { id: number, what: Waiting::Copy, ..NOBODY };
 
         let upstream = &mut self.shards.open(&self.env, &self.rooms, shard).upstream;
-        if !upstream.support.rules().accounts {
+        if !upstream.support.expected_rules().accounts {
             // A shard of an earlier release has no quotes.
             let error = (!upstream.support.is_loaded()).then_some(ErrorCode::UpgradePending);
             self.end_copy(number, error);

@@ -25,6 +25,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A cursor behind all revocations, whose page only tells the release.
 const ONLY_RELEASE: u32 = u32::MAX;
+/// The release that [`ShardMap::is_upgraded`] vouches for.
+const UPGRADED_RELEASE: u32 = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct Support {
@@ -45,6 +47,8 @@ pub(crate) struct Support {
     is_disabled: bool,
     /// The directory or the shard's own data vouches for release 2.
     is_assumed: bool,
+    /// The directory vouches that every replica decodes the commands of release 4.
+    is_upgraded: bool,
     /// The op of the last answer from a release in which any entry can be a parent.
     lenient_op: u64,
     /// When the edge first had an answer from a later release.
@@ -63,6 +67,12 @@ impl Support {
     /// The rules that the shard is known to have. It may have newer ones.
     pub(crate) fn rules(&self) -> &'static Rules {
         Rules::of(self.release)
+    }
+
+    /// The rules to assume for a request that the shard itself checks against its release. An idle shard is closed, so its
+    /// next request precedes the answer that tells its release.
+    pub(crate) fn expected_rules(&self) -> &'static Rules {
+        if self.is_upgraded && !self.is_loaded() { Rules::of(UPGRADED_RELEASE) } else { self.rules() }
     }
 
     /// Whether the shard has answered that it executes no guards.
@@ -87,6 +97,7 @@ impl Support {
     /// A shard gets tenants only once it runs release 2.
     pub(super) fn assume(&mut self, map: &ShardMap) {
         self.is_assumed = true;
+        self.is_upgraded = map.is_upgraded;
         if map.is_extended && !self.is_disabled {
             self.release = self.release.max(STRICT_RELEASE);
         }

@@ -11,13 +11,13 @@ use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use super::rooms::Case;
 use super::{AWAITS_REJOIN, AWAITS_RELEASE, Answer, Order, Planner, Step, Unreadable, Verdict, describe};
-use crate::chat::direct_id;
 use crate::chat::lost::LostChange;
 use crate::shard::lineage::ForkPoint;
 use crate::types::{ShardId, TenantId};
 use crate::wire::chat::Command;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::people::devices::{Device, DeviceChange, fields};
+use crate::wire::people::direct::direct_ids;
 use crate::wire::people::repair::{
     Deleted, FITS, ROWS_MAX, RemainsPage, RepairQuery, UserRow, UserTable, admin_command, member_body,
 };
@@ -61,7 +61,7 @@ impl Planner<'_> {
             let is_partner = |other: &str| {
                 let mut pair = BTreeSet::new();
                 pair.extend([user, other]);
-                direct_id(&pair, false) == room || direct_id(&pair, true) == room
+                direct_ids(&pair, false).chain(direct_ids(&pair, true)).any(|id| id == room)
             };
             let ends =
                 self.block_ends(case.shard, Subject { tenant, room: "", user }, deleted, &is_partner)?;

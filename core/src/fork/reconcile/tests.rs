@@ -260,7 +260,8 @@ fn partly_promoted() -> Directory {
 
 #[test]
 fn a_deleted_user_ends_the_block_in_a_direct_room_before_leaving_it() {
-    let room = direct_id(&["old", ZED.user].into(), false);
+    // The id is that of a successor.
+    let room = direct_id(&[" 1", "old", ZED.user].into(), false);
     let with_direct_room = || {
         let mut shard = Shard::new(4);
         shard.act(Action::Person(ZED, PersonChange::Block { user: "other", is_on: true, stamp: 0 }));

@@ -30,6 +30,7 @@ pub struct EdgeOptions {
     pub(crate) restricts_immutable: bool,
     pub(crate) reserved_profiles: Vec<TenantId>,
     pub(crate) quoting_tenants: Vec<TenantId>,
+    pub(crate) formerly_quoting_tenants: Vec<TenantId>,
     pub(crate) global_policies: Vec<GlobalPolicy>,
     /// The time over which a stopping edge disconnects its clients.
     pub drain: Duration,
@@ -79,6 +80,7 @@ impl EdgeOptions {
             restricts_immutable: false,
             reserved_profiles: Vec::new(),
             quoting_tenants: Vec::new(),
+            formerly_quoting_tenants: Vec::new(),
             global_policies: Vec::new(),
             drain: Duration::ZERO,
             loops: 1,
@@ -119,6 +121,7 @@ impl EdgeOptions {
         edge.restrict_immutable(self.restricts_immutable);
         edge.reserve_profiles(&self.reserved_profiles);
         edge.quote_in_reports(&self.quoting_tenants);
+        edge.expect_earlier_quotes(&self.formerly_quoting_tenants);
         edge.restrict_global_rooms(&self.global_policies);
         edge.set_regions(self.regions.clone());
         edge.set_attachments(self.attachments.as_ref().map(|(settings, _)| settings.clone()));

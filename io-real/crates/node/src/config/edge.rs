@@ -85,6 +85,7 @@ impl Config {
             tenants: self.tenants.iter().filter(|it| it.is_served()).map(|it| it.id).collect(),
             reserved_profiles: tenants::ids_with(&self.tenants, |it| it.reserves_profiles),
             quoting_tenants: tenants::ids_with(&self.tenants, |it| it.quotes_reports),
+            formerly_quoting_tenants: tenants::ids_with(&self.tenants, |it| it.quotes_reports.map(|on| !on)),
             quotas: tenants::quotas(&self.tenants),
             fair_shares: tenants::fair_shares(if values.parsed("edge.fair_shares") {
                 &self.tenants
