@@ -182,11 +182,14 @@ func (t *Timeline) nudge() {
 // MarkRead moves the read marker of the room or thread to the highest Seq of the listed messages, and returns when that
 // is in the outbox. A repeat for the same message does nothing, so you can call it for each snapshot.
 // Without [FeatureAttention], a thread has no marker and nothing is marked.
+//
+// With NoReplies, the marker waits before a mention in a reply until that thread is read. If there may be one, MarkRead
+// returns at once, and the marker enters the outbox when the server has answered.
 func (t *Timeline) MarkRead(ctx context.Context) error {
 	marker := Message{Room: t.room, Parent: t.options.Thread}
 	var last *Pending
 	t.view.locked(func() { marker.Read, marker.KnownEpoch, last = t.state.readSeq(), t.state.epoch, t.marker })
-	if marker.Read == 0 || last != nil && last.includes(marker) {
+	if marker.Read == 0 || last != nil && last.includes(marker) || t.takeForCheck(marker) {
 		return context.Cause(t.view.ctx)
 	}
 	pending, err := t.client.outbox.enqueue(ctx, &Pending{message: marker})

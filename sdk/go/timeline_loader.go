@@ -99,16 +99,21 @@ func (l *loader) handle(update Update) error {
 
 	switch update := update.(type) {
 	case *Event:
+		if update.Kind == KindErasure {
+			l.view.locked(l.resumeMarker)
+		}
 		return l.apply(update)
 	case Summary:
 		return l.applySummary(update)
 	case ThreadRead:
+		l.view.locked(l.resumeMarker)
 		var isCurrent bool
 		if l.view.change(func() { isCurrent = l.state.applyThreadRead(update) }); !isCurrent {
 			_, err := l.refresh(update.Thread, 1)
 			return err
 		}
 	case Live:
+		l.view.locked(l.resumeMarker)
 		l.view.pauses = backoff{}
 		l.view.change(func() { l.state.settleChanges(update.Seq) })
 		// The threads that were read before this are not pushed.
@@ -213,7 +218,7 @@ func (l *loader) newestPage() HistoryQuery {
 	return query
 }
 
-func (l *loader) hasAttention() bool { return slices.Contains(l.client.Features(), FeatureAttention) }
+func (t *Timeline) hasAttention() bool { return slices.Contains(t.client.Features(), FeatureAttention) }
 
 // addNotices adds those of the range that a page of current messages covers.
 func (l *loader) addNotices(ctx context.Context, page *HistoryPage) error {

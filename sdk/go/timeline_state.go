@@ -129,6 +129,7 @@ type timelineState struct {
 	limit   int
 	user    string
 	blocked map[string]bool
+	hidden  hiddenMentions
 	// role is empty while it is unknown. Only a member has unread replies.
 	role Role
 
@@ -250,6 +251,7 @@ func (s *timelineState) setBlocked(users map[string]bool) {
 func (s *timelineState) clear() {
 	s.epoch, s.rows, s.more, s.head = 0, nil, [2]bool{}, 0
 	s.firstUnread = 0
+	s.hidden = hiddenMentions{}
 	s.applied = 0
 	s.dropChanges(func(Receipt) bool { return true })
 	s.unconfirmed = slices.DeleteFunc(s.unconfirmed, func(item *unconfirmed) bool { return item.status == MessageSent })
@@ -280,6 +282,10 @@ func (s *timelineState) reset(page HistoryPage) {
 
 // extend adds a page that adjoins the window. Beyond the limit, messages leave at the other end.
 func (s *timelineState) extend(side side, page HistoryPage) {
+	if side == newer {
+		s.hidden.suspect(page.Head)
+	}
+
 	rows := make([]row, len(page.Messages))
 	for at := range rows {
 		rows[at] = s.confirm(&page.Messages[at], page.Head)
@@ -346,6 +352,10 @@ func (s *timelineState) trim(side side) {
 
 // apply takes the room's next entry.
 func (s *timelineState) apply(event *Event) stale {
+	if event.Mentioned && event.Parent != 0 {
+		s.hidden.suspect(event.Seq)
+	}
+
 	isListed := event.Kind == KindMessage && s.includes(event.Parent) || s.hasNotices && event.isNotice()
 	// A page that reaches the head lacks the late messages that belong before it.
 	if isListed && (event.Seq > s.head || event.Origin != nil) {

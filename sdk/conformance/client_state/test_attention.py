@@ -41,6 +41,63 @@ def test_a_timeline_without_replies_clears_the_room_but_no_thread(client, device
     assert timeline.assert_current()[0]["unread_replies"] == 1
 
 
+@pytest.fixture
+def expect_badge(device, room):
+    def badge():
+        info = device("room_info", room=room, consistency="linearizable")
+        return info["unread"], info.get("mentions", 0)
+
+    return lambda unread, mentions: wait_until(
+        f"{unread} unread with {mentions} mentions", lambda: badge() == (unread, mentions)
+    )
+
+
+@pytest.mark.parametrize("hidden", [False, True])
+def test_a_mention_in_a_reply_lasts_until_its_thread_is_read(client, device, room, user, bob, expect_badge, hidden):
+    roots = [bob("root", mentions=[user])["seq"] for _ in range(2)]
+    for root in roots:
+        bob("look", parent=root, mentions=[user])
+    bob("last")
+    device("inbox_set", room=room, hidden=hidden)
+    timeline = Timeline(client, device, room, replies=False)
+    timeline.assert_current()
+    timeline.do("view_read")
+    expect_badge(3, 2)
+
+    thread = Timeline(client, device, room, thread=roots[0])
+    thread.assert_current()
+    thread.do("view_read")
+    expect_badge(2, 1)
+    device("read", room=room, thread=roots[1])
+    expect_badge(0, 0)
+
+
+@pytest.mark.parametrize("end", ["read offline", "erased"])
+def test_a_live_mention_in_a_reply_holds_the_marker(cluster, proxy, client, device, room, user, bob, expect_badge, end):
+    root = bob("root")["seq"]
+    timeline = Timeline(client, device, room, replies=False)
+    timeline.assert_current()
+    timeline.do("view_read")
+    expect_badge(0, 0)
+
+    bob("chatter", parent=root)
+    mention = bob("look", parent=root, mentions=[user])["seq"]
+    bob("seen")
+    timeline.assert_current()
+    timeline.do("view_read")
+    expect_badge(2, 1)
+
+    bob("not seen")
+    timeline.assert_current()
+    if end == "erased":
+        cluster.call("erase", room=room, key=new_key(), seq=mention)
+    else:
+        client.take_offline(proxy)
+        device("read", room=room, thread=root)
+        proxy.heal()
+    expect_badge(1, 0)
+
+
 def test_a_reply_of_a_blocked_user_counts_as_in_pages(client, device, room, bob):
     root = bob("root")["seq"]
     device("block", user="bob")

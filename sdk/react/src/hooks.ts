@@ -55,7 +55,6 @@ export function useTimeline(room: string, options: TimelineOptions & EncryptionO
     cancel: async (id: string): Promise<boolean> => timeline?.cancel(id) ?? false,
     retry: async (id: string): Promise<void> => timeline?.retry(id),
     markRead: async (): Promise<void> => timeline?.markRead(),
-    markReadUntil: async (limit: string | number): Promise<void> => timeline?.markReadUntil(limit),
     jumpTo: async (position: TimelinePosition): Promise<void> => timeline?.jumpTo(position),
     loadOlder: async (): Promise<void> => timeline?.loadOlder(),
     loadNewer: async (): Promise<void> => timeline?.loadNewer(),

@@ -1,7 +1,8 @@
 //! The frames of an application's calls, and the outcomes that may follow from them.
 //!
 //! Invariant: an application has one unanswered call of a method, and the SDK makes none of these by itself. So a
-//! frame's method names its call.
+//! frame's method names its call. The exception is a linearizable `room_info`, which only a timeline sends: see
+//! "Mentions in a side panel" in `docs/clients/attention.md`.
 
 use std::collections::BTreeMap;
 
@@ -154,6 +155,10 @@ impl Attempts {
         has_conditions: bool,
     ) -> Result<(), String> {
         let Command { id, method, params } = command;
+        if method == "room_info" && params["consistency"] == "linearizable" {
+            return Ok(());
+        }
+
         let Some(call) = self.0.get_mut(&**method) else { return Ok(()) };
         let call = call.as_mut().ok_or_else(|| format!("sends {method} {params} after its outcome"))?;
         if let Some(fault) = call.fault_of(now, command, has_conditions) {

@@ -10,6 +10,7 @@ import type { OutboxChange } from "../outbox/outbox.js";
 import type { OutboxEntry } from "../outbox/store.js";
 import { type Feature, type HistoryPage, Kind, type MessageTotals, type RoomEvent, type U64 } from "../protocol.js";
 import type { Unconfirmed } from "./changes.js";
+import { HiddenMentions } from "./hidden-mentions.js";
 import { asErased, countOwn, findReaction, isListed, type Message, type Selection, toMessage, withBody, withReaction, withTotals } from "./message.js";
 import { parentOf, UnconfirmedList } from "./unconfirmed.js";
 
@@ -46,6 +47,7 @@ export class TimelineState {
   /** Only a member has unread replies. It is absent until a reply needs it. */
   isMember?: boolean;
   features: readonly Feature[] = [];
+  hidden = new HiddenMentions();
   readonly #selection: Selection;
   readonly #limit: number;
   readonly #unconfirmed = new UnconfirmedList();
@@ -108,6 +110,7 @@ export class TimelineState {
     this.#rows = [];
     this.#head = this.#applied = 0;
     this.epoch = undefined;
+    this.hidden = new HiddenMentions();
     this.more.older = this.more.newer = false;
     this.#unconfirmed.removeIf(({ result }) => result);
   }
@@ -150,6 +153,7 @@ export class TimelineState {
     const rows = page.messages.map((event) => this.#toRow(event, page.head));
     this.#rows = side === "older" ? [...rows, ...this.#rows] : [...this.#rows, ...rows];
     this.more[side] = page[side];
+    if (side === "newer") this.hidden.suspect(page.head);
     if (side === "newer" && !page.newer) this.#head = Math.max(this.#head, Number(page.head));
     this.#dropConfirmed();
     this.expire(page.first);
@@ -176,6 +180,7 @@ export class TimelineState {
   /** Applies the room's next entry. Returns a message that must be read again, or an erased entry whose parent may have to be. */
   apply(event: RoomEvent): U64 | undefined {
     const seq = Number(event.seq);
+    if (event.mentioned && event.parent) this.hidden.suspect(event.seq);
     // A page that reaches the head lacks the late messages that belong before it.
     if ((seq > this.#head || event.origin) && isListed(this.#selection, event)) this.#insert(event);
     this.applied(seq);

@@ -105,22 +105,34 @@ export class Timeline extends View<TimelineValue> {
     await this.client.retry(id);
   }
 
-  /** Moves the read marker of the room, or only that of the thread, to the highest `seq` in `messages`. */
-  markRead(): Promise<void> {
-    return this.markReadUntil(Infinity);
-  }
-
-  /** Like `markRead`, but the marker does not pass this `seq`. */
-  async markReadUntil(limit: string | number): Promise<void> {
-    const { epoch, readSeq } = this.#state;
-    const seq = Math.min(readSeq, Number(limit));
-    const { client, room, thread } = this.#source;
-    const conditions = client.features.includes("conditions") ? { epoch } : {};
+  /**
+   * Moves the read marker of the room, or only that of the thread, to the highest `seq` in `messages`.
+   * Without replies, the marker waits before a mention in a reply until that thread is read.
+   */
+  async markRead(): Promise<void> {
+    const seq = this.#state.readSeq;
     if (!seq || seq === this.#marked) return;
 
     this.#marked = seq;
+    await this.#mark(seq);
+  }
+
+  #resumeMarker(): void {
+    const { held } = this.#state.hidden;
+    // After a failure, the next connection or `markRead` repeats it.
+    if (held) this.#mark(held).catch(() => {});
+  }
+
+  async #mark(seq: number): Promise<void> {
+    const { epoch, hidden } = this.#state;
+    const { client, room, thread, replies } = this.#source;
+    const conditions = (): { epoch?: U64 } => (client.features.includes("conditions") ? { epoch } : {});
+    const read = (to: number): Promise<unknown> => client.read(room, String(to), conditions());
+    const mayHideMention = !replies && (this.current.cached || client.features.includes("attention")) && hidden.needsCheck;
+
     try {
-      await (thread === undefined ? client.read(room, String(seq), conditions) : client.readThread(room, thread, String(seq), conditions));
+      if (thread !== undefined) await client.readThread(room, thread, String(seq), conditions());
+      else await (mayHideMention ? hidden.mark(client, room, seq, read) : read(seq));
     } catch (error) {
       this.#marked = undefined;
       // An earlier server has no marker for a thread.
@@ -231,6 +243,7 @@ export class Timeline extends View<TimelineValue> {
         if (wasLive) this.#doubtUnreadReplies();
         wasLive = true;
         this.caughtUp();
+        this.#resumeMarker();
         await this.#step(window, () => this.#recount(window));
       }
       // Retention has emptied the window but not the room, so a new message would have no known place.
@@ -260,6 +273,7 @@ export class Timeline extends View<TimelineValue> {
     const isReply = event.kind === Kind.message && event.parent !== undefined && this.#state.has(event.parent);
     if (isReply) this.#state.isMember ??= await window.pages.hasThreadMarkers();
     await window.repair(this.#state.apply(event));
+    if (event.kind === Kind.erasure) this.#resumeMarker();
 
     const isOwnMembership = event.kind === Kind.member && (event.body as { user?: string } | undefined)?.user === this.client.user;
     if (!isOwnMembership) return;
@@ -341,6 +355,7 @@ export class Timeline extends View<TimelineValue> {
 
   /** The count that comes with a marker has no place among the room's entries, so the thread's message is read again. */
   #onThreadRead(thread: U64): void {
+    this.#resumeMarker();
     this.#ifFollowing(async (window) => this.#state.has(thread) && window.repair(thread, LATEST)).catch(() => (this.#hasOldCounts = true));
   }
 

@@ -4,6 +4,7 @@
 //! A view runs until its last clone is dropped. Its values are snapshots, in which an unchanged item keeps its `Arc`.
 
 mod blocks;
+mod hidden_mentions;
 mod inbox;
 mod inbox_state;
 mod message;

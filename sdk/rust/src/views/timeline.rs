@@ -12,9 +12,8 @@ use super::pages::PAGE_MAX;
 use super::timeline_reader::Reader;
 use super::timeline_state::{Side, TimelineState, TimelineValue};
 use super::view::{Model, View};
-use crate::params::Params;
 use crate::shared::Event;
-use crate::{Client, Commands, ErrorCode, Failure, Json, Marker, Pending, PublishOptions, Receipt, runtime};
+use crate::{Client, ErrorCode, Failure, Json, Pending, PublishOptions, Receipt, runtime};
 
 /// Where a timeline opens, or jumps to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -222,22 +221,23 @@ impl Timeline {
         self.reader.clone().load(Side::Newer)
     }
 
-    /// Moves the read marker to the highest `seq` in the list, as [`Commands::read`] does. It sends nothing if it has done
+    /// Moves the read marker to the highest `seq` in the list, as [`read`](crate::Commands::read) does. It sends nothing if it has done
     /// so before. In a thread it moves only that thread's marker, and none if the server lacks the feature `attention`.
+    ///
+    /// Without replies, the marker waits before a mention in a reply until that thread is read. Finding out needs a connection.
     pub fn mark_read(&self) -> Pending<()> {
-        let (Reader { client, room, .. }, view) = (&*self.reader, self.reader.view.clone());
+        let view = self.reader.view.clone();
         let place = {
             let state = &mut *view.lock();
             let seq = state.last_seen();
             state.epoch.zip(seq.filter(|seq| std::mem::replace(&mut state.marked, *seq) != *seq))
         };
         let Some((epoch, seq)) = place else { return Pending::new(async { Ok(()) }).unstored() };
-        // The client may already know of a later room. Unlike `epoch`, this member works with any server.
-        let params = Params::room(room).with("known_epoch", &epoch).with("seq", &seq);
-        let params =
-            self.reader.options.thread.iter().fold(params, |params, thread| params.with("thread", thread));
-        let read = client.call::<Marker>("read", &params);
+        if self.reader.may_hide_mention() {
+            return self.reader.clone().mark_checked(epoch, seq);
+        }
 
+        let read = self.reader.send_marker(epoch, seq);
         let task = runtime::spawn(async move {
             match read.await {
                 Err(error) if error.code() == Some(ErrorCode::Unsupported) => Ok(()),

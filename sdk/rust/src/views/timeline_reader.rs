@@ -53,7 +53,7 @@ impl Reader {
     }
 
     /// Loads a page, and keeps it current. It succeeds when it needs a new page and a new subscription.
-    async fn follow(&self, blocked: &Blocked) -> Result<()> {
+    async fn follow(self: &Arc<Self>, blocked: &Blocked) -> Result<()> {
         let connected = self.client.connected().await?;
         self.view.change(|state| {
             state.enter_cluster(&connected.cluster);
@@ -70,6 +70,7 @@ impl Reader {
         subscription.run_until_disconnect();
 
         while !self.view.lock().needs_reload() {
+            self.resume_marker();
             let is_background = self.view.lock().is_background();
             if std::mem::replace(&mut options.background, is_background) != is_background {
                 subscription.set_background(is_background);

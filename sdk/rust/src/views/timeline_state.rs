@@ -12,6 +12,7 @@ use serde::Deserialize;
 use tigerchat_protocol::client::{Notice, Output};
 use tokio::sync::oneshot;
 
+use super::hidden_mentions::HiddenMentions;
 use super::message::{Delivery, Message, MessageChange, MessageId, NoticeKind};
 use super::outdated::{Outdated, Standing};
 use super::own_writes::{Identity, OwnWrites};
@@ -99,6 +100,7 @@ pub(super) struct TimelineState {
     pub(super) received: u64,
     /// The last position that was marked as read.
     pub(super) marked: u64,
+    pub(super) hidden: HiddenMentions,
     /// The number of connections since the start.
     pub(super) connections: u64,
     /// The id of the cluster in which it last started.
@@ -212,6 +214,7 @@ impl Model for TimelineState {
         (self.rows, self.head, self.epoch, self.marked, self.has_older, self.has_newer) = Default::default();
         self.is_cached = false;
         self.first_unread = None;
+        self.hidden = HiddenMentions::default();
         self.own.drop_acknowledged();
 
         if let ViewStatus::Failed(failure) = &status {
@@ -292,6 +295,7 @@ impl TimelineState {
             Notice::ThreadRead { room, thread } if *room == self.room => {
                 self.standing.on_membership(&mut self.outdated);
                 self.outdated.seqs.insert(*thread);
+                self.hidden.is_due = true;
             }
             _ => return false,
         }
@@ -311,6 +315,7 @@ impl TimelineState {
 
     /// A subscription that resumes has missed the markers of threads.
     pub(super) fn on_live(&mut self) {
+        self.hidden.is_due = true;
         if std::mem::replace(&mut self.was_live, true) {
             self.outdated
                 .seqs
@@ -432,6 +437,7 @@ impl TimelineState {
             self.has_older = page.older;
             self.trim(Side::Newer);
         } else {
+            self.hidden.suspect(page.head);
             self.rows.extend(rows);
             self.trim(Side::Older);
             self.has_newer = page.newer;
@@ -472,6 +478,11 @@ impl TimelineState {
         let (seq, stale) = (entry.seq, self.apply_to_target(&entry));
         if entry.kind == EntryKind::Member && is_about(&entry, &self.own.user) {
             self.on_role_change();
+        }
+
+        self.hidden.is_due |= entry.erased_seq().is_some();
+        if entry.mentioned && entry.parent.is_some() {
+            self.hidden.suspect(seq);
         }
 
         // A page that reaches the head lacks the late messages that belong before it.

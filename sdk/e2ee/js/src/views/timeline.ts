@@ -68,10 +68,6 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
     return this.#timeline.markRead();
   }
 
-  markReadUntil(limit: string | number): Promise<void> {
-    return this.#timeline.markReadUntil(limit);
-  }
-
   async jumpTo(at: TimelinePosition): Promise<void> {
     await this.#timeline.jumpTo(at);
     await this.update();

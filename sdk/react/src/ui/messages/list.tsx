@@ -10,7 +10,6 @@ import { Part } from "../parts.js";
 import { InRoom, useScope } from "../rooms/scope.js";
 import type { Texts } from "../texts.js";
 import { Announcer } from "./announcer.js";
-import { useMentions } from "./mentions.js";
 import { MessageRow } from "./message.js";
 import { type Timeline, usePaced } from "./paced.js";
 import { usePaging, useTarget } from "./position.js";
@@ -48,14 +47,17 @@ function List(props: MessageListProps & { root?: Message }): ReactElement {
 const ListView = memo(function ListView(props: MessageListProps & { root?: Message; timeline: Timeline }): ReactElement {
   const { room, thread, background, root, timeline, onOpenThread } = props;
   const { texts, drafts } = useUi();
-  const { isLocked, reopen } = useScope();
+  const { info, isLocked, reopen } = useScope();
   const replies = Boolean(thread) || !onOpenThread;
   const element = useRef<HTMLDivElement>(null);
 
   const { messages, status, error, cached, hasOlder, hasNewer, retry, cancel } = timeline;
   const { target, show } = useTarget(timeline, props);
-  const mentions = useMentions(messages, replies);
-  const { isAtEnd, load, onEdges } = usePaging(timeline, background, mentions.readLimit);
+  const { isAtEnd, load, onEdges } = usePaging(timeline, background);
+
+  // The timeline stops the marker just before a mention in an unread reply.
+  const mention = info?.first_mention;
+  const isMentionInThread = !replies && Number(mention) === Number(info?.read) + 1 && !messages.some(({ seq }) => seq === mention);
 
   const draft = drafts.of(room, thread);
   const fileTarget = useFileTarget(draft);
@@ -75,11 +77,6 @@ const ListView = memo(function ListView(props: MessageListProps & { root?: Messa
     ];
   }
 
-  function showMention(): void {
-    show(mentions.first!);
-    mentions.pass();
-  }
-
   function showLatest(): void {
     show("end");
     element.current!.querySelector<HTMLElement>(".tc-log")!.focus();
@@ -96,9 +93,9 @@ const ListView = memo(function ListView(props: MessageListProps & { root?: Messa
     <div ref={element} className="tc-list" {...fileTarget}>
       {error && <Problem error={error} onRetry={reopen} />}
       <Scroller label={thread ? texts.thread : texts.messages} rows={rows} header={header} target={target} isLive={!hasNewer} onEdges={onEdges} />
-      {(!isAtEnd || mentions.isInThread) && (
+      {(!isAtEnd || isMentionInThread) && (
         <div className="tc-jumps">
-          {mentions.first && !thread && <Button aria-label={texts.firstMention} title={texts.firstMention} onClick={showMention}>@</Button>}
+          {mention && !thread && <Button aria-label={texts.firstMention} title={texts.firstMention} onClick={() => show(mention)}>@</Button>}
           {!isAtEnd && <Button onClick={showLatest}><Icon name="down" />{texts.latest}</Button>}
         </div>
       )}

@@ -54,7 +54,7 @@ export function useTarget(timeline: Timeline, { room, thread, at = "unread", onO
 }
 
 /** Loads pages near the list's ends, and marks the timeline as read while the user can see its end. */
-export function usePaging(timeline: Timeline, background: boolean | undefined, readLimit: number) {
+export function usePaging(timeline: Timeline, background: boolean | undefined) {
   const { attempt } = useUi();
   const role = useScope().info?.role;
   const isVisible = useIsPageVisible() && !background;
@@ -66,7 +66,7 @@ export function usePaging(timeline: Timeline, background: boolean | undefined, r
   /** A refusal renders the list again, so only another message or role repeats the attempt. */
   function markRead(): void {
     const situation = `${role} ${timeline.messages.at(-1)?.id}`;
-    if (role !== "none" && situation !== refusedIn.current) timeline.markReadUntil(readLimit).catch(() => (refusedIn.current = situation));
+    if (role !== "none" && situation !== refusedIn.current) timeline.markRead().catch(() => (refusedIn.current = situation));
   }
 
   function load(page: () => Promise<void>): void {
