@@ -6,7 +6,6 @@ import { type Encryption, useListing, useUi } from "../context.js";
 
 export interface Scope {
   room: string;
-  /** Its `head`, `read` and `unread` are not kept current. */
   info: RoomInfo | undefined;
   /** The user has no access to the room. */
   hasFailed: boolean;
@@ -57,15 +56,13 @@ function NewScope({ room, reopen, children }: ScopeProps & Pick<Scope, "reopen">
   if (isEncrypted && !wasEncrypted) setWasEncrypted(true);
 
   const isKnown = isEncrypted || Boolean(info ?? listing);
-  // Every message uses the scope, so it must not change with the counters.
-  const settings = JSON.stringify({ ...info, head: 0, read: 0, unread: 0 });
   const scope = useMemo<Scope>(() => ({
     room, info, isKnown, isEncrypted, reopen,
     hasFailed: status === "failed",
     isLocked: isEncrypted && !ui.encryption,
     canModerate: info?.role === "owner" || info?.role === "moderator",
     source: isEncrypted ? { encryption: ui.encryption } : {},
-  }), [room, settings, status, isKnown, isEncrypted, reopen, ui.encryption]);
+  }), [room, info, status, isKnown, isEncrypted, reopen, ui.encryption]);
 
   return <ScopeContext.Provider value={scope}><MembersContext.Provider value={members}>{children}</MembersContext.Provider></ScopeContext.Provider>;
 }
