@@ -111,8 +111,8 @@ def test_a_reply_of_a_blocked_user_counts_as_in_pages(client, device, room, bob)
 
 
 def test_only_a_member_has_unread_replies(cluster, client, device, user):
-    room = f"{user}.public"
-    cluster.call("room_create", room=room, key=new_key(), kind="public")
+    room = f"{user}.open"
+    cluster.call("room_create", room=room, key=new_key(), kind="open")
     cluster.publish(room, "root")
     timeline = Timeline(client, device, room)
     timeline.assert_current()
