@@ -263,7 +263,8 @@ fn a_download_gets_a_longer_lifetime_up_to_the_limit() {
 fn an_authors_erasure_reaches_a_moderators_removal_that_has_outlived_the_message() {
     let harness = &mut harness();
     add_store(harness, HOUR);
-    let (mut ada, mut bob) = team(harness);
+    let (mut ada, _) = team(harness);
+    let mut bob = harness.user(0, "bob");
     ada.ok(harness, "room_update", json!({"room": "team", "retain_bytes": 2_800}));
     let file = send_file(harness, &mut bob);
     let fill = |harness: &mut Harness, user: &mut User| {
