@@ -88,6 +88,11 @@ class Node:
         with contextlib.suppress(OSError):
             return request(self.admin_port, "GET", "/readyz")[0] == 200
 
+    def features(self):
+        with connect(f"ws://127.0.0.1:{self.port}/v1/ws", proxy=None) as edge:
+            edge.send(json.dumps({"id": 1, "connect": {"token": token("probe")}}))
+            return json.loads(edge.recv(DEADLINE)).get("connect", {}).get("features", [])
+
     def kill(self):
         if self.process:
             self.process.kill()

@@ -7,7 +7,7 @@ import pytest
 
 pytest.register_assert_rewrite("checks", "cluster", "driver", "views")
 
-from cluster import ROOT, Cluster, new_key, token  # noqa: E402
+from cluster import ROOT, Cluster, new_key, token, wait_until  # noqa: E402
 from driver import Driver  # noqa: E402
 from proxy import Proxy  # noqa: E402
 
@@ -28,6 +28,9 @@ def driver_command(request, tmp_path_factory):
 @pytest.fixture(scope="session")
 def shared_cluster(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("shared") / "cluster") as cluster:
+        cluster.start()
+        # A new shard can be ready before its last upgrade, and a connection keeps the features of its login.
+        wait_until("the shard is upgraded", lambda: all("attention" in node.features() for node in cluster.nodes))
         yield cluster
 
 
