@@ -79,6 +79,7 @@ test("signed-in users chat, react, reply and share a file", async () => {
   await message(ada, "Lunch").getByText("1 reply").waitFor();
 
   await ada.locator(".tc-main input[type=file]").setInputFiles({ name: "menu.txt", mimeType: "text/plain", buffer: Buffer.from("Soup") });
+  await ada.locator(".tc-uploads li:not(:has(progress))").waitFor();
   await button(ada, "Send").click();
   await message(bob, "menu.txt").waitFor();
   if (process.env.PICTURES) await bob.screenshot({ path: join(process.env.PICTURES, "example.png") });
