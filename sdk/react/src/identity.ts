@@ -1,5 +1,8 @@
 // The options whose change replaces a provider's client.
-import type { ClientOptions } from "tigerchat";
+import type { Client, ClientOptions } from "tigerchat";
+
+/** A client and those that replace it under the same identity, as after an expired token, map to the same object. */
+export const logins = new WeakMap<Client, object>();
 
 /** An inline callback or list is a new object at each render, and a renewed token is a new string. Neither changes the identity. */
 export function identityOf({ url, as, user, tenant, token }: ClientOptions): string {

@@ -1,7 +1,7 @@
 // The provider of a client. It connects only in an effect, so neither a server nor a discarded render opens a socket.
-import { createContext, createElement, type ReactElement, type ReactNode, useContext, useEffect, useRef, useState } from "react";
+import { createContext, createElement, type ReactElement, type ReactNode, useContext, useEffect, useMemo, useRef, useState } from "react";
 import { Client, ClientError, type ClientOptions } from "tigerchat";
-import { identityOf } from "./identity.js";
+import { identityOf, logins } from "./identity.js";
 import { ProviderMemory } from "./memory.js";
 
 /** Without a token, as after a logout, there is no client. */
@@ -33,6 +33,7 @@ export function useClient(): Client | undefined {
 
 function useOwnClient(options: ClientOptions | undefined): Client | undefined {
   const identity = options && identityOf(options);
+  const login = useMemo(() => ({}), [identity]);
   // Another address may be another cluster, whose tenants and users have the same names.
   const [memories] = useState(() => new Map<string, ProviderMemory>());
   const [opened, setOpened] = useState<Opened>();
@@ -55,9 +56,10 @@ function useOwnClient(options: ClientOptions | undefined): Client | undefined {
 
     const token = stringToken(initial);
     const client = new Client({ ...initial, token: token ?? latestToken, store: initial.store ?? memory.storeFor(identity) });
+    logins.set(client, login);
     setOpened({ client, identity, token });
     return () => void client.close();
-  }, [identity, ended, memories]);
+  }, [identity, login, ended, memories]);
 
   const current = opened?.identity === identity ? opened : undefined;
   useRenewal(current, stringToken(options), setEnded);

@@ -1,13 +1,13 @@
 // The element that has the CSS variables, with the notices, the dialog and the drafts of the components in it.
 //
-// Invariant: all state below it belongs to one client, so the next user sees nothing of the last one.
-import { type CSSProperties, Fragment, type ReactElement, type ReactNode, useEffect, useMemo, useState } from "react";
+// Invariant: all state below it belongs to one client or its login, so the next user sees nothing of the last one.
+import { type CSSProperties, Fragment, type ReactElement, type ReactNode, useMemo, useState } from "react";
 import type { Client } from "tigerchat";
 import { useConnectionState, useInbox } from "../hooks.js";
 import { useClient } from "../provider.js";
 import { IconButton } from "./base/buttons.js";
 import { classes } from "./base/dom.js";
-import { Drafts } from "./composer/drafts.js";
+import { useDrafts } from "./composer/drafts.js";
 import { type ChatActions, type Encryption, InboxContext, isKept, type Ui, UiContext } from "./context.js";
 import type { Parts } from "./parts.js";
 import { defaultTexts, type Texts } from "./texts.js";
@@ -53,8 +53,7 @@ function Session(props: ChatRootProps & Pick<Ui, "client" | "texts">): ReactElem
   const state = useConnectionState();
   const [notices, setNotices] = useState<(string | Error)[]>([]);
   const [dialog, setDialog] = useState<ReactNode>();
-  const [drafts] = useState(() => new Drafts());
-  useEffect(() => () => drafts.cancelUploads(), [drafts]);
+  const drafts = useDrafts(client);
 
   const actions = useMemo<ChatActions>(() => {
     const notify = (notice: string | Error): void => setNotices((all) => [...all.filter((old) => String(old) !== String(notice)), notice].slice(-NOTICES_MAX));

@@ -136,6 +136,7 @@ export const defaultTexts = {
   write: (name: string) => `Message ${name}`,
   send: "Send",
   editing: "Edit your message",
+  stillEditing: "Send or cancel your current edit first.",
   everyone: "Everyone here",
   typing: (names: string[]): string => (names.length > 2 ? "Several people are typing" : `${names.join(" and ")} ${names.length === 1 ? "is" : "are"} typing`),
 
@@ -145,8 +146,9 @@ export const defaultTexts = {
   attach: "Attach files",
   uploads: "Files to send",
   uploading: (name: string) => `Uploading ${name}`,
-  uploadFailed: (name: string, reason: string) => `${name} was not uploaded: ${reason}`,
+  uploadFailed: (reason: string) => `Not uploaded: ${reason}`,
   stillUploading: "A file is still uploading. Send the message when it is done.",
+  hasFailedUpload: "A file was not uploaded. Try again, or remove it.",
   tooManyFiles: (most: number) => `A message has at most ${most} files.`,
   noFilesInEdit: "An edit cannot add files.",
   download: "Download",

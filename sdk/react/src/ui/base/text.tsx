@@ -8,16 +8,23 @@ import type { Texts } from "../texts.js";
 
 const MENTIONS_MAX = 50;
 /** User ids from identity providers have `|`, `:` and `@`. No match is longer than a valid name. */
-const MENTION = /(?<!\S)@[\p{L}\p{N}_.|:@+-]{0,60}[\p{L}\p{N}]/gu;
-const MARKUP = new RegExp(`(${/`[^`\n]+`|\bhttps?:\/\/[\x21-\x7e]*[\w/=#-]/.source}|${MENTION.source})`, "u");
+const MENTION = /(?<!\S)@[\p{L}\p{M}\p{N}_.|:@+-]{0,60}[\p{L}\p{M}\p{N}]/u;
+const CODE = /`[^`\n]+`/;
+/** Letters of scripts that put spaces between words. In other scripts, the sentence may continue directly after an address. */
+const LETTER = String.raw`\p{sc=Latin}\p{sc=Cyrillic}\p{sc=Greek}\p{sc=Hebrew}\p{sc=Devanagari}\u0621-\u0652`;
+/** It ends with a bracket only if it has opened one. */
+const LINK = String.raw`\bhttps?://[\x21-\x7e${LETTER}]*[\w/=#${LETTER}-](?:(?<=\([^\s():]*)\))?`;
+const MARKUP = new RegExp(`(${CODE.source}|${LINK}|${MENTION.source})`, "u");
 
 /** The name that mentions all members. */
 export const EVERYONE = "room";
 
 type Content = Partial<Pick<Message, "erased" | "blocked" | "unreadable">> & { body?: unknown };
 
+/** Those that `richText` marks, so none inside code. */
 export function mentionsIn(text: string): string[] {
-  return [...new Set(text.match(MENTION))].slice(0, MENTIONS_MAX).map((mention) => mention.slice(1));
+  const marked = text.split(MARKUP).filter((part, index) => index % 2 === 1 && part.startsWith("@"));
+  return [...new Set(marked)].slice(0, MENTIONS_MAX).map((mention) => mention.slice(1));
 }
 
 /** What stands in place of a body that is not shown. */

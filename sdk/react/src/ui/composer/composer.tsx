@@ -1,5 +1,5 @@
 // The message box of a room or a thread. It also edits.
-import { type KeyboardEvent, type ReactElement, type ReactNode, useLayoutEffect, useRef, useSyncExternalStore } from "react";
+import { type KeyboardEvent, type ReactElement, type ReactNode, useLayoutEffect, useRef } from "react";
 import { useTyping } from "../../hooks.js";
 import { Icon } from "../base/buttons.js";
 import { isForInputMethod } from "../base/dom.js";
@@ -8,6 +8,7 @@ import { coverOf, EVERYONE, textOf } from "../base/text.js";
 import { useListing, useUi } from "../context.js";
 import { Part } from "../parts.js";
 import { InRoom, useScope, useScopeMembers } from "../rooms/scope.js";
+import { useDraft } from "./drafts.js";
 import { useCanMentionRoom, useSubmit } from "./submit.js";
 import { FileChooser, UploadList, useFileTarget } from "./uploads.js";
 
@@ -25,16 +26,20 @@ export function Composer({ room, thread }: ComposerProps): ReactElement {
 }
 
 function Footer({ thread }: { thread?: string }): ReactNode {
-  const { texts } = useUi();
+  const { texts, drafts } = useUi();
   const { room, info, hasFailed, isLocked } = useScope();
   const listing = useListing(room);
   const { kind, label, others } = useRoomName(room, { ...listing, ...info });
   const { users, setTyping } = useTyping(room);
   const typists = usePeople(thread ? [] : users).map(({ name }) => name);
+
+  // In a room that the user has lost, the draft stays in sight to be copied.
+  const draft = drafts.of(room, thread);
+  const isHidden = useDraft(draft, () => hasFailed && draft.isEmpty);
   if (isLocked) return null;
 
   return (
-    <div className="tc-compose" hidden={hasFailed}>
+    <div className="tc-compose" hidden={isHidden}>
       {Boolean(listing?.deleted_users) && others.length === 0 && <p className="tc-divider">{texts.recipientDeleted}</p>}
       <Part name="Composer" props={{ room, thread }}>
         <Box thread={thread} label={thread ? texts.reply : texts.write(kind === "open" ? `#${label}` : label)} setTyping={setTyping} />
@@ -59,7 +64,7 @@ function useSuggestions(text: string): Person[] {
 function Box({ thread, label, setTyping }: { thread?: string; label: string; setTyping: (isTyping: boolean) => void }): ReactElement {
   const { client, texts, drafts, user } = useUi();
   const draft = drafts.of(useScope().room, thread);
-  const { editing, uploads, text: unsent } = useSyncExternalStore(draft.watch, () => draft.value, () => draft.value);
+  const { editing, uploads, text: unsent } = useDraft(draft, () => draft.value);
   const text = editing?.text ?? unsent;
   const input = useRef<HTMLTextAreaElement>(null);
   const suggestions = useSuggestions(text);

@@ -24,6 +24,7 @@ export function useSubmit(draft: Draft, thread: string | undefined): () => void 
     const { uploads } = draft.value;
     const text = draft.value.text.trim();
     const attachments = uploads.flatMap(({ attachment }) => attachment ?? []);
+    if (uploads.some(({ error }) => error)) return notify(texts.hasFailedUpload);
     if (attachments.length < uploads.length) return notify(texts.stillUploading);
     if (!text && attachments.length === 0) return;
 

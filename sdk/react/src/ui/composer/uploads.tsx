@@ -9,33 +9,41 @@ import type { Draft, Upload } from "./drafts.js";
 const FILES_MAX = 10;
 let lastId = 0;
 
-function useAddFiles(draft: Draft): (files: FileList) => void {
+function useAddFiles(draft: Draft): (files: Iterable<File>, replaced?: Upload) => void {
   const { client, texts, notify } = useUi();
   const { room, isKnown, isLocked, source } = useScope();
 
   async function start(file: File): Promise<void> {
-    const item: Upload = { id: ++lastId, name: file.name, controller: new AbortController() };
+    const item: Upload = { id: ++lastId, file, controller: new AbortController() };
     const { signal } = item.controller;
     const options: UploadOptions = { signal, onProgress: ({ loaded, total }) => draft.setUpload(item.id, { progress: loaded / total || 0 }) };
     draft.set({ uploads: [...draft.value.uploads, item] });
+    const stopWatching = client.on("state", ({ status }) => status === "closed" && item.controller.abort());
 
     try {
       draft.setUpload(item.id, { attachment: await (source.encryption?.upload(room, file, options) ?? upload(client, room, file, options)) });
     } catch (error) {
-      if (!signal.aborted) notify(new Error(texts.uploadFailed(file.name, texts.error(error as Error))));
-      draft.removeUpload(item);
+      // The file stays, because a pasted picture or a new photo may have no other copy.
+      draft.setUpload(item.id, { error: error as Error });
     }
+    stopWatching();
   }
 
-  return (files) => {
+  return (files, replaced) => {
     if (!isKnown || isLocked) return notify(isLocked ? texts.locked : texts.roomNotLoaded);
     if (draft.value.editing) return notify(texts.noFilesInEdit);
 
+    if (replaced) draft.removeUpload(replaced);
     for (const file of files) {
       if (draft.value.uploads.length >= FILES_MAX) return notify(texts.tooManyFiles(FILES_MAX));
       void start(file);
     }
   };
+}
+
+/** Office programs copy a picture of the text along with it. A copied picture has no plain text, and a copied file no HTML. */
+function isFormattedText(data: DataTransfer): boolean {
+  return data.types.includes("text/html") && data.getData("text/plain").trim() !== "";
 }
 
 /** The handlers of an element that takes pasted and dropped files. */
@@ -49,7 +57,7 @@ export function useFileTarget(draft: Draft): DOMAttributes<HTMLElement> {
   }
 
   return {
-    onPaste: (event) => take(event, event.clipboardData),
+    onPaste: (event) => void (isFormattedText(event.clipboardData) || take(event, event.clipboardData)),
     onDrop: (event) => take(event, event.dataTransfer),
     onDragOver: (event) => void (event.dataTransfer.types.includes("Files") && event.preventDefault()),
   };
@@ -75,13 +83,21 @@ export function FileChooser({ draft }: { draft: Draft }): ReactElement {
 
 export function UploadList({ draft, uploads }: { draft: Draft; uploads: readonly Upload[] }): ReactElement {
   const { texts } = useUi();
+  const add = useAddFiles(draft);
   return (
     <ul className="tc-uploads" aria-label={texts.uploads}>
       {uploads.map((item) => (
         <li key={item.id}>
-          <span className="tc-label"><bdi>{item.name}</bdi></span>
-          {item.attachment ? <Icon name="check" /> : <progress aria-label={texts.uploading(item.name)} value={item.progress} />}
-          <IconButton icon="close" label={texts.removeNamed(item.name)} onClick={() => draft.removeUpload(item)} />
+          <span className="tc-label"><bdi>{item.file.name}</bdi></span>
+          {item.attachment && <Icon name="check" />}
+          {!item.attachment && !item.error && <progress aria-label={texts.uploading(item.file.name)} value={item.progress} />}
+          {item.error && (
+            <div className="tc-failure" role="alert">
+              {texts.uploadFailed(texts.error(item.error))}
+              <button type="button" className="tc-link" onClick={() => add([item.file], item)}>{texts.retry}</button>
+            </div>
+          )}
+          <IconButton icon="close" label={texts.removeNamed(item.file.name)} onClick={() => draft.removeUpload(item)} />
         </li>
       ))}
     </ul>

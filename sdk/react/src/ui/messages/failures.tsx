@@ -22,6 +22,19 @@ export function Failure({ id, error, retry, cancel }: { id: string; error: Error
   );
 }
 
+/** A refused edit, reaction or erasure. The message shows its committed text, so that of an edit is shown here. */
+export function FailedChange({ id, error }: { id: string; error: Error }): ReactElement {
+  const { texts } = useUi();
+  const { failed, retry, cancel } = useFailed(useUi());
+  const params = failed.find(({ entry }) => entry.id === id)?.entry.params;
+  return (
+    <div>
+      {params && "body" in params && <p className="tc-text" dir="auto">{summaryOf(params, texts)}</p>}
+      <Failure id={id} error={error} retry={retry} cancel={cancel} />
+    </div>
+  );
+}
+
 /** The failures of all rooms, also of rooms that the user can no longer open. */
 export function FailuresDialog(): ReactElement {
   const { texts, showDialog } = useUi();
@@ -34,7 +47,7 @@ export function FailuresDialog(): ReactElement {
         {failed.map(({ entry: { id, params }, error }) => (
           <li key={id}>
             <small><bdi><RoomLabel room={params.room} /></bdi></small>
-            <p className="tc-excerpt" dir="auto">{"body" in params ? summaryOf(params, texts) : "emoji" in params ? params.emoji : texts.erase}</p>
+            <p className="tc-text" dir="auto">{"body" in params ? summaryOf(params, texts) : "emoji" in params ? params.emoji : texts.erase}</p>
             <Failure id={id} error={error} retry={retry} cancel={cancel} />
           </li>
         ))}

@@ -9,7 +9,7 @@ import { coverOf, dateOf, richText, summaryOf, textOf } from "../base/text.js";
 import { useUi } from "../context.js";
 import { Part } from "../parts.js";
 import { useScope } from "../rooms/scope.js";
-import { Failure, type Outbox } from "./failures.js";
+import { FailedChange, Failure, type Outbox } from "./failures.js";
 import { Files } from "./files.js";
 import { Reactions, Tools } from "./tools.js";
 
@@ -82,7 +82,7 @@ export const MessageRow = memo(function MessageRow(props: MessageProps): ReactEl
 function Content(props: MessageProps): ReactElement {
   const { message, readers, retry, cancel } = props;
   const { id, seq, status, error, edited, changes = [] } = message;
-  const { client, texts } = useUi();
+  const { texts } = useUi();
   const { room } = useScope();
   const cover = coverOf(message, texts);
   const text = seq ? textOf(message) : summaryOf(message, texts);
@@ -102,9 +102,7 @@ function Content(props: MessageProps): ReactElement {
       <ThreadLink {...props} />
       {readers && <Readers users={readers} />}
       {status === "failed" && <Failure id={id} error={error!} retry={retry} cancel={cancel} />}
-      {changes.filter((change) => change.status === "failed").map((change) => (
-        <Failure key={change.id} id={change.id} error={change.error!} retry={(id) => client.retry(id)} cancel={(id) => client.cancel(id)} />
-      ))}
+      {changes.filter((change) => change.status === "failed").map((change) => <FailedChange key={change.id} id={change.id} error={change.error!} />)}
     </div>
   );
 }

@@ -64,7 +64,12 @@ export function Tools({ message, thread, onOpenThread }: MessageProps): ReactEle
   const seq = message.seq!;
   const isOwn = message.author === user;
 
-  const edit = (): void => drafts.of(room, thread).set({ editing: { message, text: textOf(message) } });
+  function edit(): void {
+    const draft = drafts.of(room, thread);
+    if (draft.hasUnsavedEdit) notify(texts.stillEditing);
+    else draft.set({ editing: { message, text: textOf(message) } });
+  }
+
   const erase = (): void => showDialog(
     <Dialog title={texts.eraseTitle} verb={texts.erase} onSubmit={() => attempt((source.encryption ?? client).erase(room, seq))}>
       <p>{texts.eraseWarning}</p>
