@@ -171,6 +171,8 @@ impl Room {
                 Update::Present(_) if !cursor.options.list_presence => {}
                 Update::Presence { .. } | Update::PresenceCount { .. } if cursor.options.presence_none => {}
                 Update::Marker { .. } if !cursor.options.markers => {}
+                Update::ThreadRead { thread, .. }
+                    if cursor.options.thread.is_some_and(|own| own != *thread) => {}
                 _ => cursor.report(cx, update.clone()),
             }
         }

@@ -316,3 +316,20 @@ fn an_earlier_server_is_asked_for_counts_of_presence_and_leaves_due_totals_stale
         ["from 10".to_string(), format!("{:?}", Update::Summary(Summary::all_stale(9)))]
     );
 }
+
+#[test]
+fn a_thread_that_shares_the_stream_of_its_room_gets_only_its_own_markers() {
+    let (mut client, whole_room) = following(SubscribeOptions::default());
+    client.push("live", json!({"seq": "5"}));
+    client.session.subscribe("a", SubscribeOptions { thread: Some(2), ..Default::default() }).unwrap();
+    client.run();
+
+    for thread in ["2", "3"] {
+        client.push("thread_read", json!({"thread": thread, "seq": "5", "unread": 0}));
+    }
+    let threads = client.take(|output| match output {
+        Output::Room(ticket, Ok(Update::ThreadRead { thread, .. })) if *ticket != whole_room => Some(*thread),
+        _ => None,
+    });
+    assert_eq!(threads, [2]);
+}
