@@ -31,6 +31,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_018_000_383, "a global room of release 3 is to gain a region"),
         (180_022_021_886, "a user's deletion reads a room's first entry before a client erases it"),
         (180_022_020_753, "an erasure completes while the tree of texts is empty"),
+        (180_026_000_049, "a user reads a thread of a room that they subscribe to"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }
@@ -81,6 +82,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_022_023_165, "an entry of a restored file is corrupted while its replica opens"),
         (180_022_023_670, "a blank block is misdirected"),
         (180_022_028_155, "a split leaves attachment rows, and its new shard is recovered empty"),
+        (180_026_000_010, "a blocked user replies to a message in a timeline"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }

@@ -202,6 +202,7 @@ impl Follower {
                 self.count = counts_only.then_some(users);
             }
             Update::Marker { .. } if self.options.markers => self.awaits_marker = false,
+            Update::ThreadRead { thread, .. } if self.options.thread.is_none_or(|own| own == thread) => {}
             Update::Signal { user, body } if body.text() == Some(signal_body(&user, self.room)) => {
                 self.awaits_signal = false;
             }
