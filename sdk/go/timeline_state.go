@@ -423,6 +423,10 @@ func (s *timelineState) countReply(parent *row, reply *Event) stale {
 	}
 
 	if s.mayBeUnreadReply(reply) && s.role != RoleNone && reply.Seq > parent.threadRead {
+		// A thread that began before shard release 3 never has unread replies, and only a page shows that.
+		if message.UnreadReplies == 0 && message.Replies > 1 {
+			return stale{message: message.Seq}
+		}
 		message.UnreadReplies = min(message.UnreadReplies+1, unreadRepliesMax)
 	}
 	return stale{}

@@ -41,6 +41,20 @@ func TestTheWindowIsBoundedAtBothEnds(t *testing.T) {
 	equal(t, fmt.Sprint(ids(s.messages()), s.more), "[3:1 3:2][false true]")
 }
 
+func TestAPageDecidesOnTheFirstUnreadReplyOfAnEarlierThread(t *testing.T) {
+	page := pageOf(1, 2, 3)
+	page.Messages[0].Replies = 1
+	s := stateOf(9, page)
+	s.features = []string{FeatureAttention, FeatureContent}
+	s.role = RoleMember
+
+	equal(t, s.apply(&Event{Epoch: 3, Seq: 4, Kind: KindMessage, Author: "bob", Parent: 1}), stale{message: 1})
+	equal(t, s.messages()[0].UnreadReplies, 0)
+
+	equal(t, s.apply(&Event{Epoch: 3, Seq: 5, Kind: KindMessage, Author: "bob", Parent: 2}), stale{})
+	equal(t, s.messages()[1].UnreadReplies, 1)
+}
+
 func TestRetentionLeavesTheLateMessagesInAndBeforeTheWindow(t *testing.T) {
 	late, local := Event{Epoch: 3, Seq: 7, Origin: &Origin{ID: "1"}}, Event{Epoch: 3, Seq: 2, Origin: &Origin{ID: "2"}}
 	s := stateOf(9, HistoryPage{Epoch: 3, First: 1, Head: 9, Older: true, Messages: []Event{late, local}})

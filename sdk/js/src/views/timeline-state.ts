@@ -271,7 +271,11 @@ export class TimelineState {
   #countReply(row: Row, event: RoomEvent): U64 | undefined {
     const { replies, unreadReplies = 0, seq } = row.message;
     const isUnread = this.isMember && this.countsAsUnread(event);
-    row.message = { ...row.message, replies: replies + 1, ...(isUnread && { unreadReplies: Math.min(unreadReplies + 1, REPLIES_COUNTED) }) };
+    row.message = { ...row.message, replies: replies + 1 };
+    // A thread that began before shard release 3 never has unread replies, and only a page shows that.
+    if (isUnread && unreadReplies === 0 && replies > 0) return seq;
+
+    if (isUnread) row.message = { ...row.message, unreadReplies: Math.min(unreadReplies + 1, REPLIES_COUNTED) };
     // The user's own reply may push an unread one out of those that are counted.
     return replies >= REPLIES_COUNTED && unreadReplies > 0 && !isUnread ? seq : undefined;
   }
