@@ -61,6 +61,7 @@ pub use self::connections::{ConnectionInfo, ConnectionMap, Rate, RateLimits};
 pub use self::env::TracedSlice;
 pub use self::env::{EdgeStats, EdgeTimer};
 pub use self::fanout::{Bus, PRESENCE_COUNTS_ABOVE, SIGNALS_PER_SECOND};
+pub(crate) use self::methods::without_file;
 pub use self::router::Edge;
 pub use self::sweeps::Removal;
 #[doc(hidden)]

@@ -8,7 +8,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::codec::{Malformed, Put, Reader};
 use super::hex::{self, Hex};
-use super::rooms::{Action, Context, RoomCommand, Subject};
+use super::people::PersonId;
+use super::rooms::{Action, Context, RoomCommand, Subject, fingerprint};
 use super::stores::RecordChange;
 use crate::pool::Full;
 use crate::types::TenantId;
@@ -61,6 +62,11 @@ impl AttachmentId {
         hex::decode_into(text, id.as_mut_bytes()).map(|()| id)
     }
 
+    /// A name that tells the files of one message apart. Those of all its files fit in the place of a user's name.
+    pub(crate) fn short_name(&self) -> String {
+        format!("{:x}", fingerprint(&format!("{}", Hex(self.as_bytes()))))
+    }
+
     pub(crate) fn is_global(&self) -> bool {
         self.format & GLOBAL != 0
     }
@@ -101,6 +107,8 @@ pub struct FileRemoval<'a> {
     pub(crate) head: u64,
     /// The fingerprint of the message's author.
     pub(crate) author: u64,
+    /// That author's id.
+    pub(crate) person: PersonId,
     /// The encoded id of the file, and then that of its preview if it has one.
     pub(crate) ids: &'a [u8],
     /// The message's current body without the file.
@@ -117,6 +125,7 @@ impl<'a> FileRemoval<'a> {
         out.put_u64(self.epoch)?;
         out.put_u64(self.head)?;
         out.put_u64(self.author)?;
+        out.put(&self.person)?;
         out.put_short(self.ids)?;
         out.put_long(self.body)
     }
@@ -126,12 +135,13 @@ impl<'a> FileRemoval<'a> {
         let epoch = fields.u64()?;
         let head = fields.u64()?;
         let author = fields.u64()?;
+        let person = fields.array()?;
         let ids = fields.short()?;
         if !(1..=Self::IDS_MAX).contains(&AttachmentId::all(ids).len()) {
             return Err(Malformed);
         }
 
-        Ok(Self { epoch, head, author, ids, body: fields.long()? })
+        Ok(Self { epoch, head, author, person, ids, body: fields.long()? })
     }
 }
 

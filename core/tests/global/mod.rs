@@ -1,6 +1,7 @@
 //! Global rooms on several test clusters. The tests carry the batches themselves, and so decide what arrives when.
 
 mod convergence;
+mod file_removal;
 mod filling;
 mod imports;
 mod losses;

@@ -252,7 +252,7 @@ fn an_edit_gets_its_mentions_if_it_first_comes_from_a_copy_whose_message_has_exp
 }
 
 /// Regions that keep these numbers of entries in a room.
-fn keeping<const N: usize>(counts: [u32; N]) -> [Region; N] {
+pub(super) fn keeping<const N: usize>(counts: [u32; N]) -> [Region; N] {
     std::array::from_fn(|at| {
         Region::new(NAMES[at], harness_with(Limits { room_messages: counts[at], ..Limits::tiny() }))
     })

@@ -33,7 +33,7 @@ impl AttachmentStore for Names {
     }
 }
 
-fn add_store(harness: &mut Harness, unused: Duration) {
+pub(crate) fn add_store(harness: &mut Harness, unused: Duration) {
     let mut settings = Attachments::new(Arc::new(Names));
     (settings.unused, settings.sweep) = (unused, Duration::from_millis(200));
     settings.tenants = vec![(TenantId(1), AttachmentLimits::default())];

@@ -2,7 +2,7 @@
 
 mod access;
 mod annotations;
-mod attachments;
+pub(crate) mod attachments;
 mod capacity;
 mod causes;
 pub(crate) mod changes;

@@ -415,7 +415,7 @@ impl Chat {
         if entry.kind == KIND_EDIT
             && let Some(edited) = self.trace(&mut Source::fetched(), message)
         {
-            self.index_copy(edited.author_fingerprint(), entry.user, added);
+            self.index_copy(edited.author_fingerprint(), edited.person(entry.tenant), entry.user, added);
         }
     }
 

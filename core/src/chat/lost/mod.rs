@@ -61,6 +61,8 @@ pub enum LostKind {
     DeviceWrite,
     /// The number is the entry's sequence.
     Erase,
+    /// The number is the message's sequence. The user has the short names of the files that stay, with spaces between them.
+    RemoveFiles,
     DeleteRoom,
     /// The number is the last sequence that was removed.
     Cut,
@@ -75,7 +77,7 @@ pub enum LostKind {
 }
 
 impl LostKind {
-    const NAMES: [(Self, &str); 19] = [
+    const NAMES: [(Self, &str); 20] = [
         (Self::Retention, "retention"),
         (Self::RetainBytes, "retain_bytes"),
         (Self::RetainUntilRead, "retain_until_read"),
@@ -88,6 +90,7 @@ impl LostKind {
         (Self::Device, "device"),
         (Self::DeviceWrite, "device_write"),
         (Self::Erase, "erase"),
+        (Self::RemoveFiles, "remove_files"),
         (Self::DeleteRoom, "delete_room"),
         (Self::Cut, "cut"),
         (Self::DeleteUser, "delete_user"),

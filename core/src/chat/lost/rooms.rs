@@ -19,6 +19,7 @@ use crate::machine::Unanswered;
 use crate::order;
 use crate::shard::map::SYSTEM;
 use crate::store::rows::Source;
+use crate::wire::attachments::AttachmentId;
 use crate::wire::chat::KIND_ERASURE;
 use crate::wire::global::Entry;
 use crate::wire::rooms::{KIND_EDIT, KIND_MEMBER, KIND_ROOM, Role, Subject};
@@ -188,7 +189,10 @@ impl Search<'_> {
         }
 
         for &seq in &touched.erased {
-            self.erasure(touched, seq)?;
+            self.report_for_entry(touched, seq, self.in_room(id, LostKind::Erase, ""))?;
+        }
+        for &seq in &touched.edited {
+            self.file_removals(touched, seq)?;
         }
 
         let room = LostChange { id: first_id, time: touched.stamp, ..self.in_room(id, LostKind::Other, "") };
@@ -201,13 +205,6 @@ impl Search<'_> {
             || self.chat.details(id).last_time.get() > self.since;
         if touched.has_gap && was_used {
             report(LostKind::Other, "any erasures, removals and roles in expired entries", 0);
-        }
-
-        // An edit does not show whether it was a removal, so the operator decides.
-        for &seq in &touched.edited {
-            if self.chat.summary(&mut source, self.chat.entry_at(id, Seq(seq))).shows(FILE_REMOVED) {
-                report(LostKind::Other, &format!("any removal of a file from message {seq}"), 0);
-            }
         }
 
         for user in &touched.users {
@@ -237,9 +234,40 @@ impl Search<'_> {
         Ok(source.check()?)
     }
 
-    fn erasure(&mut self, &Touched { id, first, .. }: &Touched, seq: u64) -> Result<(), Unanswered> {
+    /// A sweep leaves no record of a removed file. But a message never gains files, so those that stay show which have gone.
+    fn file_removals(&mut self, touched: &Touched, seq: u64) -> Result<(), Unanswered> {
+        let chat = self.chat;
+        let message = chat.entry_at(touched.id, Seq(seq));
+        let mut source = Source::new(self.blocks);
+        let has_removal = chat.summary(&mut source, message).shows(FILE_REMOVED)
+            && !chat.is_erased_message(&mut source, message);
+        let kept = Vec::from_iter(chat.files_of(&mut source, message).iter().map(AttachmentId::short_name));
+        source.check()?;
+        if !has_removal {
+            return Ok(());
+        }
+
+        if chat.is_retained(message) && !chat.is_foreign(touched.id) {
+            let change = self.in_room(touched.id, LostKind::RemoveFiles, &kept.join(" "));
+            return self.report_for_entry(touched, seq, change);
+        }
+
+        // A sweep may have taken the other files too, so the operator decides.
+        let what = format!("any removal of a file from message {seq}");
+        let change = self.in_room(touched.id, LostKind::Other, &what);
+        self.sink.change(change);
+        Ok(())
+    }
+
+    /// Reports a change of one entry, with what identifies that entry after the fork.
+    fn report_for_entry(
+        &mut self,
+        &Touched { id, first, .. }: &Touched,
+        seq: u64,
+        change: LostChange,
+    ) -> Result<(), Unanswered> {
         let position = self.chat.base(id).saturating_add(seq);
-        let mut change = LostChange { number: seq, ..self.in_room(id, LostKind::Erase, "") };
+        let mut change = LostChange { number: seq, ..change };
         if (first..=self.chat.room_row(id).head).contains(&position) {
             let (op, time) = self.commit_of(id, position)?;
             change.id = self.global_id(id, position)?;

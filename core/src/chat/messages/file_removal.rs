@@ -59,7 +59,7 @@ impl Chat {
 
         self.change_summary(message, &mut |summary| summary.flags |= FILE_REMOVED);
         self.store_edit(message, entry);
-        self.index_copy(removal.author, entry.user, self.next_entry(room));
+        self.index_copy(removal.author, Some(removal.person), entry.user, self.next_entry(room));
         Ok(self.append_as(turn, entry, Stored { body: Some(removal.body), ..Stored::default() }, room, feed))
     }
 

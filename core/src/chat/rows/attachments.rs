@@ -13,7 +13,7 @@ use crate::chat::Chat;
 use crate::chat::ids::{MessageId, Position, RoomId};
 use crate::store::rows::{Bytes, Life, Source, concat};
 use crate::types::TenantId;
-use crate::wire::attachments::AttachmentId;
+use crate::wire::attachments::{ATTACHMENTS_MAX, AttachmentId};
 
 /// The owner under which a whole tenant is counted. No fingerprint is zero.
 pub(crate) const TENANT: u64 = 0;
@@ -108,6 +108,12 @@ impl Chat {
         id: &AttachmentId,
     ) -> Option<Attachment> {
         self.row(source, &attachment_key(tenant, id)).map(|row| Attachment::unpack(&row))
+    }
+
+    /// The files of a message. A sweep takes them once the message is erased, has expired, or belongs to another shard.
+    pub(in crate::chat) fn files_of(&self, source: &mut Source<'_>, message: MessageId) -> Vec<AttachmentId> {
+        let prefix = key_of(Tag::Attached as u8, message, &[]);
+        self.first_rows(source, &prefix, &[], ATTACHMENTS_MAX).iter().map(|(key, _)| id_of(key)).collect()
     }
 
     pub(in crate::chat) fn put_attachment(&mut self, tenant: TenantId, id: &AttachmentId, it: Attachment) {

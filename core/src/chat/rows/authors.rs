@@ -23,6 +23,8 @@ use crate::wire::rooms::{Finding, KIND_EDIT, KIND_REACTION, fingerprint};
 /// The bytes of a key up to the room's slot, and of a whole key.
 const PREFIX_BYTES: usize = 9;
 const KEY_BYTES: usize = PREFIX_BYTES + 5;
+/// The author under which all copies are listed again, each with the id of its real author. No fingerprint is zero.
+const ANY_AUTHOR: u64 = 0;
 
 /// What has written a row. Rows are written without being read, and positions ascend only for the same writer. Each
 /// writer therefore has its own row.
@@ -85,12 +87,22 @@ impl Chat {
 
     /// Records an edit of another user's message. It has that author's text, and retention removes it after the message.
     #[cold]
-    pub(in crate::chat) fn index_copy(&mut self, author: u64, editor: &str, edit: MessageId) {
+    pub(in crate::chat) fn index_copy(
+        &mut self,
+        author: u64,
+        person: Option<PersonId>,
+        editor: &str,
+        edit: MessageId,
+    ) {
         if self.rules().content && author != fingerprint(editor) {
-            let key =
-                concat(&[&copies_prefix(author), &edit.room.to_be_bytes(), &edit.position.0.to_be_bytes()]);
+            let key = |author| {
+                concat(&[&copies_prefix(author), &edit.room.to_be_bytes(), &edit.position.0.to_be_bytes()])
+            };
             let life = self.life_of(edit);
-            self.forest.rows.put(&key, life, &[]);
+            self.forest.rows.put(&key(author), life, &[]);
+            if let Some(person) = person {
+                self.forest.rows.put(&key(ANY_AUTHOR), life, &person);
+            }
         }
     }
 
@@ -110,6 +122,24 @@ impl Chat {
             position.is_some()
         });
         found
+    }
+
+    /// Visits the position of each edit of another user's message in a range, with the id of that message's author.
+    pub(in crate::chat) fn scan_copies(
+        &self,
+        source: &mut Source<'_>,
+        id: RoomId,
+        range: Range<u64>,
+        visit: &mut dyn FnMut(u64, &[u8]),
+    ) {
+        let prefix = concat(&[&copies_prefix(ANY_AUTHOR), &id.to_be_bytes()]);
+        source.scan(&self.forest, &prefix, &range.start.to_be_bytes(), &mut |rest, person| {
+            let position = number_of(rest);
+            if position < range.end {
+                visit(position, person);
+            }
+            position < range.end
+        });
     }
 
     /// A room's oldest entry that has not been cut. Unlike [`Self::first`], it does not depend on the retention rules.

@@ -19,6 +19,7 @@ use crate::types::TenantId;
 use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, Key, MessageEvent};
 use crate::wire::entry::Digest;
 use crate::wire::global::{EntryId, Fact, Field, INITIAL, Provenance, RoomIdentity};
+use crate::wire::people::{PersonId, person_id};
 use crate::wire::rooms::{KIND_EDIT, KIND_REACTION, fingerprint};
 
 /// How long a run and a tombstone are remembered. A peer that restores an older backup can bring expired entries back.
@@ -112,6 +113,11 @@ impl Trace {
 
     pub(crate) fn author_fingerprint(&self) -> u64 {
         if self.long_author > 0 { self.long_author } else { fingerprint(self.author()) }
+    }
+
+    /// The author's id, unless the name is too long for a trace.
+    pub(crate) fn person(&self, tenant: TenantId) -> Option<PersonId> {
+        (self.long_author == 0).then(|| person_id(tenant, self.author()))
     }
 
     pub(crate) fn is_part(&self) -> bool {

@@ -16,6 +16,7 @@ use crate::errors::ErrorCode;
 use crate::wire::attachments::{AttachmentId, FileRemoval};
 use crate::wire::chat::{Key, MessageEvent, Query};
 use crate::wire::page::{PageQuery, Span};
+use crate::wire::people::person_id;
 use crate::wire::rooms::{Annotation, Change, Finding, fingerprint};
 
 pub(super) const AUTHOR_OR_MODERATOR: &str =
@@ -23,8 +24,8 @@ pub(super) const AUTHOR_OR_MODERATOR: &str =
 
 /// A body without one of its files.
 #[derive(Default)]
-struct Remainder {
-    body: Vec<u8>,
+pub(crate) struct Remainder {
+    pub(crate) body: Vec<u8>,
     /// The preview of that file.
     preview: Option<AttachmentId>,
 }
@@ -64,8 +65,15 @@ impl Call<'_> {
             current.map(|it| without_file(it.body, &file.id)).unwrap_or_default();
         let ids = [file.id.as_bytes(), preview.as_ref().map_or(&[][..], |it| it.as_bytes())].concat();
         let author = found.map_or(0, |message| fingerprint(message.author));
-        let removal =
-            FileRemoval { epoch: answer.head.epoch, head: answer.head.head, author, ids: &ids, body: &body };
+        let person = person_id(self.user.tenant, found.map_or("", |message| message.author));
+        let removal = FileRemoval {
+            epoch: answer.head.epoch,
+            head: answer.head.head,
+            author,
+            person,
+            ids: &ids,
+            body: &body,
+        };
 
         let request = [FileRemoval::MARK, file.id.as_bytes()].concat();
         self.submit_entry(key, (file.seq, &request), Change::RemoveFile(removal), guard)
@@ -92,7 +100,7 @@ fn id_in(item: &str) -> Option<AttachmentId> {
 }
 
 /// Takes a file out of a body's `attachments`. The bytes outside that list stay as they are.
-fn without_file(body: &[u8], id: &AttachmentId) -> Remainder {
+pub(crate) fn without_file(body: &[u8], id: &AttachmentId) -> Remainder {
     let list = field(body, "attachments").unwrap_or_default();
     let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(list) else {
         return Remainder { body: body.into(), preview: None };

@@ -30,6 +30,7 @@ use rand_chacha::rand_core::Rng as _;
 
 pub(crate) use self::block_copies::BlockCopies;
 pub(crate) use self::causes::refusal_of_write;
+pub(crate) use self::file_removal::without_file;
 pub(crate) use self::inbox::{Gathers, listed_rooms};
 pub(crate) use self::people::shown_users;
 pub(crate) use self::reports::or_no_reports;

@@ -197,6 +197,7 @@ enum Removal {
     Entry { tenant: TenantId, room: String, seq: u64 },
     Member { tenant: TenantId, room: String, user: String },
     Room { tenant: TenantId, room: String },
+    Files { ids: Vec<u8> },
 }
 
 impl Removal {
@@ -209,6 +210,7 @@ impl Removal {
             Action::Entry(it, Change::Depart) => {
                 Some(Self::Member { tenant: it.tenant, room: it.room.into(), user: it.user.into() })
             }
+            Action::Entry(_, Change::RemoveFile(it)) => Some(Self::Files { ids: it.ids.into() }),
             Action::Delete(it, _) => Some(Self::Room { tenant: it.tenant, room: it.room.into() }),
             _ => None,
         }

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `evidence` | chooses the witnesses that are read and settled |
 //! | `witness` | reads a data file from before the fork |
-//! | `rooms`, `members`, `people`, `retention` | compare its findings with the current shards |
+//! | `rooms`, `files`, `members`, `people`, `retention` | compare its findings with the current shards |
 //! | `deletion` | repeats a user's deletion with the commands of release 3 |
 //! | `directory` | compares a lost copy of the directory with the current one |
 //! | [`execution`] | skips and carries out the steps |
@@ -18,6 +18,7 @@ mod deletion;
 mod directory;
 mod evidence;
 pub mod execution;
+mod files;
 mod members;
 mod people;
 mod permits;
@@ -393,6 +394,7 @@ fn describe(change: &LostChange) -> String {
             format!("erase the entry {:032x} of room {room}", u128::from_be_bytes(*id))
         }
         (LostKind::Erase, None) => format!("erase entry {number} of room {room}"),
+        (LostKind::RemoveFiles, _) => format!("remove files from message {number} of room {room}"),
         (LostKind::Role, _) => {
             format!("role {} of {user} in room {room}", Role::from_code(*number as u8).map_or("", Role::name))
         }

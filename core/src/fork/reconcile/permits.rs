@@ -26,6 +26,7 @@ pub fn repeated_by<'a>(action: &Action<'a>) -> Option<(LostKind, Subject<'a>)> {
                 _ => return None,
             }
         }
+        Action::Entry(_, Change::RemoveFile(_)) => (LostKind::RemoveFiles, ""),
         Action::Delete(..) => (LostKind::DeleteRoom, ""),
         // The pieces of a deletion in release 3.
         Action::Moderate(erase) if erase.user == erase.author => (LostKind::DeleteUser, subject.user),
@@ -72,7 +73,9 @@ pub fn read_by(query: &[u8]) -> Option<Reading<'_>> {
 
     match RepairQuery::decode(query).ok()? {
         RepairQuery::Comparison => Some(Reading::Progress),
-        RepairQuery::Standing { room, .. } => Some(Reading::Room(tenant, room)),
+        RepairQuery::Standing { room, .. } | RepairQuery::Files { room, .. } => {
+            Some(Reading::Room(tenant, room))
+        }
         RepairQuery::Rows { .. }
         | RepairQuery::Blocker { .. }
         | RepairQuery::Revocation { .. }

@@ -103,7 +103,9 @@ impl Planner<'_> {
         let Some(case) = self.case(fork, change)?.filter(is_same) else {
             return Ok(match change.kind {
                 _ if change.id.is_some() && change.epoch > fork.op => awaits_peer(),
-                LostKind::DeleteRoom | LostKind::Cut | LostKind::Erase => Verdict::InForce,
+                LostKind::DeleteRoom | LostKind::Cut | LostKind::Erase | LostKind::RemoveFiles => {
+                    Verdict::InForce
+                }
                 _ => GONE,
             });
         };
@@ -122,6 +124,7 @@ impl Planner<'_> {
 
         match change.kind {
             LostKind::Erase => self.judge_erasure(case, seq),
+            LostKind::RemoveFiles => self.judge_files(case, seq),
             LostKind::Retention if case.now.is_immutable > 0 => Ok(Verdict::InForce),
             LostKind::Retention => self.judge_retention(change, &[case.shard]),
             LostKind::Ban | LostKind::Remove | LostKind::Mute | LostKind::Role
@@ -139,7 +142,7 @@ impl Planner<'_> {
     }
 
     /// Visits those of a room's entries from `from` to `last` that retention has left.
-    fn visit(
+    pub(super) fn visit(
         &mut self,
         case: Case<'_>,
         mut from: u64,
@@ -200,7 +203,7 @@ impl Planner<'_> {
     }
 
     /// A key without a time, because a long plan may outlast one that has a time.
-    fn new_key(&mut self) -> Key {
+    pub(super) fn new_key(&mut self) -> Key {
         let mut key = Key::opaque(&format!("{:x}", u128::from_le_bytes(self.shards.random())));
         key.0[size_of::<Key>() - REPEATED.len()..].copy_from_slice(&REPEATED);
         key

@@ -1,5 +1,7 @@
 //! Plans for real state machines, and what is left once they are carried out.
 
+mod files;
+
 use super::*;
 use crate::chat::Chat;
 use crate::chat::direct_id;
@@ -12,16 +14,14 @@ use crate::machine::{At, Machine as _};
 use crate::shard::limits::Limits;
 use crate::shard::lineage::{ForkPlan, Survivor};
 use crate::shard::map::SYSTEM;
-use crate::wire::attachments::{AttachmentChange, AttachmentId, FileRemoval, Upload};
+use crate::wire::attachments::{AttachmentChange, Upload};
 use crate::wire::chat::{Command, Erase, JSON, KIND_MESSAGE, Key, MessageEvent, Outcome, Publish};
 use crate::wire::filter::EventKeys;
 use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
 use crate::wire::people::repair::{ROWS_MAX, UserRow, UserTable, admin_command, member_body};
 use crate::wire::people::{PersonEvent, person_id};
 use crate::wire::retention::Retain;
-use crate::wire::rooms::{
-    Change, Guard, KIND_EDIT, KIND_MEMBER, MemberList, RoomKind, Settings, Subject, encode_erasure,
-};
+use crate::wire::rooms::{Change, KIND_MEMBER, MemberList, RoomKind, Settings, Subject, encode_erasure};
 use crate::wire::splits::SplitStep;
 use crate::wire::stores::AttachmentPage;
 
@@ -319,25 +319,6 @@ fn a_deletion_leaves_out_what_another_step_removes() {
     let Verdict::Repeat { orders, .. } = &deletion.verdict else { panic!("{deletion:?}") };
     assert!(orders.iter().all(|order| order.room().is_none()));
     assert_eq!(shard.erased("old"), [true]);
-}
-
-#[test]
-fn a_lost_removal_of_a_file_is_listed_with_its_message() {
-    let mut old = Shard::new(4);
-    let upload = Upload { keep_s: 60_u32.into(), ..Upload::default() };
-    let upload = Action::Attachment(Subject { room: "old", ..ZED }, AttachmentChange::Upload(&upload));
-    let granted = old.execute(&admin_command(upload, None));
-    let ids = &granted.chain.0[..size_of::<AttachmentId>()];
-    let guard = Guard { attachments: Some(ids), ..Guard::default() };
-    let sent = old.execute(&admin_command(Action::Plain(Command::Publish(old.message("old"))), Some(guard)));
-
-    let fork = old.fork();
-    let edit = Publish { kind: KIND_EDIT, parent: sent.seq, ..old.message("old") };
-    let removal = FileRemoval { epoch: sent.epoch, head: sent.seq, author: 1, ids, body: b"1" };
-    old.act(Action::Entry(edit, Change::RemoveFile(removal)));
-
-    let expected = format!("any removal of a file from message {} of room old of tenant 1", sent.seq);
-    assert!(old.witness(fork).changes.iter().any(|it| describe(it) == expected));
 }
 
 #[test]

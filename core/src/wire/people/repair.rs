@@ -286,6 +286,8 @@ pub(crate) enum RepairQuery<'a> {
     /// The commands that remove the memberships and entries of some [`Deleted`] users, and last the next place. Each item has
     /// its length. An empty place is the start.
     Remains { deleted: &'a [u8], place: &'a [u8], salt: [u8; 16] },
+    /// The ids of a message's files. The head's first thread field is the sequence of the entry with its current body.
+    Files { room: &'a str, seq: u64 },
 }
 
 impl<'a> RepairQuery<'a> {
@@ -309,6 +311,9 @@ impl<'a> RepairQuery<'a> {
             Self::Revocation { user } => out.put_u8(5).and(out.put_short(user.as_bytes())),
             Self::Remains { deleted, place, salt } => {
                 out.put_u8(6).and(out.put_long(deleted)).and(out.put_long(place)).and(out.put(&salt))
+            }
+            Self::Files { room, seq } => {
+                out.put_u8(7).and(out.put_short(room.as_bytes())).and(out.put_u64(seq))
             }
         };
         written.expect(FITS);
@@ -338,6 +343,7 @@ impl<'a> RepairQuery<'a> {
             4 => Self::Standing { room: fields.short_str()?, user: fields.short_str()? },
             5 => Self::Revocation { user: fields.short_str()? },
             6 => Self::Remains { deleted: fields.long()?, place: fields.long()?, salt: fields.array()? },
+            7 => Self::Files { room: fields.short_str()?, seq: fields.u64()? },
             _ => return Err(Malformed),
         };
         fields.finish().map(|()| query)

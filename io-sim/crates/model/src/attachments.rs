@@ -146,16 +146,22 @@ pub(crate) fn check_removal(room: &Room, call: &Call, when: When, refusals: &mut
     refusals.when(upload.is_none_or(|it| it.seq != entry.seq || it.is_removed), UNKNOWN);
 }
 
+/// The files of a removal. One that the operator repeats may have two.
+pub(crate) fn removed_by(call: &Call) -> impl Iterator<Item = &str> {
+    [call.text("attachment"), call.text("second")].into_iter().filter(|id| !id.is_empty())
+}
+
 /// Returns the body of the removal's edit.
 pub(crate) fn remove(room: &mut Room, call: &Call) -> Value {
-    let id = call.text("attachment");
     let seq = call.members.number("seq");
-    room.uploads.get_mut(id).expect("it was checked").is_removed = true;
+    for id in removed_by(call) {
+        room.uploads.get_mut(id).expect("it was checked").is_removed = true;
+    }
 
     let edit = room.children(seq, EDIT).filter(|edit| !room.erased.contains(&edit.seq)).last();
     let mut body = edit.or(room.entry(seq)).expect("it was checked").body.clone();
     if let Some(Value::Array(files)) = body.get_mut("attachments") {
-        files.retain(|file| file["id"] != id);
+        files.retain(|file| removed_by(call).all(|id| file["id"] != id));
     }
     body
 }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 use tigerchat_core::fork::reconcile::Planner;
 use tigerchat_core::shard::map::bucket_of;
@@ -34,6 +35,7 @@ const INSISTS: Duration = Duration::from_secs(2);
 const DRAINS: Ppm = 500_000;
 const RESTART_DELAY: Duration = Duration::from_millis(5);
 const COMPARISON_POLL: Duration = Duration::from_millis(250);
+const ATTACHMENT_ID_BYTES: usize = 24;
 
 /// What one workload has been told, and where its prober connects.
 #[derive(Debug, Default)]
@@ -58,6 +60,12 @@ struct Route {
 fn translate(action: &Action<'_>) -> Option<Repeat> {
     let subject = action.subject();
     let (method, mut members) = match action {
+        Action::Entry(entry, Change::RemoveFile(_)) => {
+            // The body has a mark, and one or two ids.
+            let (first, second) = entry.body[1..].split_at(ATTACHMENT_ID_BYTES);
+            let [first, second] = [first, second].map(|id| HEXLOWER.encode(id));
+            ("attachment_remove", json!({"seq": entry.parent, "attachment": first, "second": second}))
+        }
         Action::Entry(entry, change) => {
             let method = match change {
                 Change::Depart => "member_remove",

@@ -8,7 +8,7 @@ use zerocopy::{FromBytes as _, IntoBytes as _};
 use super::remains;
 use crate::chat::Chat;
 use crate::chat::answer::{Page, begin, refuse};
-use crate::chat::ids::{Person, RoomId};
+use crate::chat::ids::{MessageId, Person, RoomId, Seq};
 use crate::chat::rows::Tag;
 use crate::chat::rows::packed::Packed as _;
 use crate::chat::rows::people::BlockRow;
@@ -37,7 +37,9 @@ pub(in crate::chat::people) fn answer(
     let query = match RepairQuery::decode(query) {
         _ if !chat.rules().people || !chat.is_extended() => Err(ErrorCode::UpgradePending),
         Ok(RepairQuery::Comparison) if !chat.rules().repairs => Err(ErrorCode::UpgradePending),
-        Ok(query @ RepairQuery::Standing { room, .. }) => chat.check_owned(tenant, room).and(Ok(query)),
+        Ok(query @ (RepairQuery::Standing { room, .. } | RepairQuery::Files { room, .. })) => {
+            chat.check_owned(tenant, room).and(Ok(query))
+        }
         other => other.map_err(|_| ErrorCode::Malformed),
     };
     let Ok(query) = query.inspect_err(|error| refuse(chat, *error, None, answer)) else { return Ok(()) };
@@ -61,6 +63,11 @@ pub(in crate::chat::people) fn answer(
                 page.put([chat.describe_standing(source, id, user).as_bytes(), &[]]);
             }
         }
+        RepairQuery::Files { room, seq } => {
+            if let Some(id) = chat.rooms.find(&chat.forest, tenant, room) {
+                list_files(chat, source, chat.entry_at(id, Seq(seq)), &mut page);
+            }
+        }
         RepairQuery::Revocation { user } => {
             let before = |user| {
                 let slot = chat.revocations.index.get(&(tenant, Name::of_user(user)));
@@ -75,6 +82,16 @@ pub(in crate::chat::people) fn answer(
 
     page.finish_both(more, !chat.rules().repairs);
     Ok(source.check()?)
+}
+
+fn list_files(chat: &Chat, source: &mut Source<'_>, message: MessageId, page: &mut Page<'_>) {
+    let summary = chat.summary(source, message);
+    let current = chat.latest_edit(source, message, &summary).unwrap_or(message.position);
+    page.set_numbers([chat.seq_of(message.room.at(current)).0, 0]);
+
+    for id in chat.files_of(source, message) {
+        page.put([id.as_bytes(), &[]]);
+    }
 }
 
 /// Returns whether the search must continue.

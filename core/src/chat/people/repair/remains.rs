@@ -10,7 +10,7 @@ use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use crate::chat::answer::Page;
 use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
-use crate::chat::ids::RoomId;
+use crate::chat::ids::{RoomId, Seq};
 use crate::chat::rows::Tag;
 use crate::chat::rows::authors::has_text;
 use crate::chat::rows::people::id_key;
@@ -33,6 +33,12 @@ const MEMBERS_AT_ONCE: usize = 128;
 const COMMANDS_MAX: u32 = 32;
 /// The space that is kept for the place, and for its length and that of a command.
 const PLACE_BYTES: usize = size_of::<RemainsPlace>() + USER_NAME_MAX + 8;
+
+/// A moderator's edit that has the text of a deleted user.
+struct CopiedText {
+    position: u64,
+    author: Deleted,
+}
 
 struct Search<'a, 'b> {
     chat: &'a Chat,
@@ -179,10 +185,16 @@ impl Search<'_, '_> {
         let stays = |user: &str| self.deletion_of(user).is_none();
         let may_keep = self.deleted.iter().any(|it| it.mode.keeps_settings());
         let is_shared = may_keep && blocks.rows(|source| chat.is_shared(source, id, &stays))?;
+        let copies = blocks.rows(|source| self.copies(source, id))?;
 
         let mut entries = history::ascending(chat, id, self.at.next.get(), head, self.steps_left.max(1));
         history::read(chat, &mut entries, blocks, |record| {
-            let fits = self.put_erasure(&*records::entry(&chat.forest, record)?, is_shared);
+            let entry = records::entry(&chat.forest, record)?;
+            let copy = copies.iter().find(|it| it.position == record.seq);
+            // The erasure of a retained message reaches its edits.
+            let orphan = copy.filter(|_| !chat.is_retained(chat.entry_at(id, Seq(entry.parent))));
+
+            let fits = self.put_erasure(&entry, orphan.map(|it| it.author), is_shared);
             self.at.next += u64::from(fits);
             self.steps_left = self.steps_left.saturating_sub(1);
             Ok(fits)
@@ -190,11 +202,26 @@ impl Search<'_, '_> {
         Ok(self.at.next > head)
     }
 
+    /// The copies among the entries that this answer may still examine.
+    fn copies(&self, source: &mut Source<'_>, id: RoomId) -> Vec<CopiedText> {
+        let next = self.at.next.get();
+        let range = next..next + u64::from(self.steps_left.max(1));
+
+        let mut copies = Vec::new();
+        self.chat.scan_copies(source, id, range, &mut |position, person| {
+            if let Some(&author) = self.deleted.iter().find(|it| it.person == person) {
+                copies.push(CopiedText { position, author });
+            }
+        });
+        copies
+    }
+
     /// Returns false if the entry needs an erasure that does not fit.
-    fn put_erasure(&mut self, entry: &MessageEvent<'_>, is_shared: bool) -> bool {
+    fn put_erasure(&mut self, entry: &MessageEvent<'_>, copied: Option<Deleted>, is_shared: bool) -> bool {
         let is_kept = |it: &Deleted| it.mode.keeps_settings() && is_shared && entry.kind == KIND_ROOM;
         let is_covered = |it: &Deleted| it.mode.erases() && !is_kept(it) && has_text(entry);
-        let causes = [self.deletion_of(entry.author).filter(is_covered), self.deletion_of_quoted(entry)];
+        let own = self.deletion_of(entry.author);
+        let causes = [own.filter(is_covered), copied.filter(is_covered), self.deletion_of_quoted(entry)];
         let Some(deleted) = causes.into_iter().flatten().find(|it| entry.time <= it.time.get()) else {
             return true;
         };

@@ -6,6 +6,7 @@
 use serde_json::Value;
 
 use super::Loss;
+use crate::attachments::removed_by;
 use crate::call::{Call, Login, Token};
 use crate::generator::LONG_NAME;
 use crate::json::Members as _;
@@ -102,6 +103,8 @@ impl Loss {
                     && !self.was_erased_again(call, kept)
                     && (is_deleted || lost.any(|room| room.erased.contains(&seq)))
             }
+            "attachment_remove" => lost
+                .any(|room| removed_by(call).all(|id| room.uploads.get(id).is_some_and(|it| it.is_removed))),
             "room_update" => lost.any(|room| room.settings != kept.settings),
             _ if call.gives("muted") => {
                 !self.was_decided_again(call, kept, "muted")

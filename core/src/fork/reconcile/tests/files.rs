@@ -1,0 +1,125 @@
+//! Removals of files across a fork.
+
+use serde_json::{Value, json};
+use zerocopy::IntoBytes as _;
+
+use super::*;
+use crate::wire::attachments::{AttachmentId, FileRemoval};
+use crate::wire::hex::Hex;
+use crate::wire::people::DeletionMode;
+use crate::wire::people::repair::{Deleted, RemainsPage};
+use crate::wire::rooms::{Guard, KIND_EDIT, fingerprint};
+
+/// The sequence of zed's message with files.
+const SEQ: u64 = 3;
+
+fn body_with(ids: &[AttachmentId]) -> Vec<u8> {
+    let files: Value = ids.iter().map(|id| json!({"id": format!("{}", Hex(id.as_bytes()))})).collect();
+    serde_json::to_vec(&json!({"attachments": files, "text": "mine"})).unwrap()
+}
+
+impl Shard {
+    fn send_files(&mut self) -> [AttachmentId; 4] {
+        let ids = [1, 2, 3, 4].map(|byte| {
+            let id = AttachmentId { random: [byte; 11], ..AttachmentId::default() };
+            let upload = Upload { id, keep_s: 60_u32.into(), ..Upload::default() };
+            let upload =
+                Action::Attachment(Subject { room: "old", ..ZED }, AttachmentChange::Upload(&upload));
+            let granted = self.execute(&admin_command(upload, None));
+            AttachmentId::all(&granted.chain.0[..size_of::<AttachmentId>()])[0]
+        });
+
+        let body = body_with(&ids);
+        let message = Command::Publish(Publish { body: &body, ..self.message("old") });
+        let guard = Guard { attachments: Some(ids.as_bytes()), ..Guard::default() };
+        assert_eq!(self.execute(&admin_command(Action::Plain(message), Some(guard))).seq, SEQ);
+        ids
+    }
+
+    fn remove_as_moderator(&mut self, id: &AttachmentId) {
+        let now: Standing =
+            take(&mut self.ask(RepairQuery::Standing { room: "old", user: "" }).items()).unwrap();
+        let edit = Publish { user: "admin", kind: KIND_EDIT, parent: SEQ, ..self.message("old") };
+        let removal = FileRemoval {
+            epoch: now.epoch.get(),
+            head: now.head.get(),
+            author: fingerprint(ZED.user),
+            person: person_id(TENANT, ZED.user),
+            ids: id.as_bytes(),
+            body: b"1",
+        };
+        self.act(Action::Entry(edit, Change::RemoveFile(removal)));
+    }
+
+    fn last_body(&self) -> Vec<u8> {
+        let mut body = Vec::new();
+        let mut sink = |it: MessageEvent<'_>| body = it.body.to_vec();
+        self.chat.messages(TENANT, "old", &mut self.disk.clone(), &mut sink).unwrap();
+        body
+    }
+
+    /// The sequences that a repeated deletion of zed would erase.
+    fn erasures_of_deletion(&self, op: u64, erases: bool) -> Vec<u64> {
+        let deleted = Deleted {
+            person: person_id(TENANT, ZED.user),
+            time: time_of(op).into(),
+            mode: DeletionMode::erasing(erases),
+        };
+        let answer =
+            self.ask(RepairQuery::Remains { deleted: deleted.as_bytes(), place: &[], salt: [1; 16] });
+
+        let mut erased = Vec::new();
+        for command in RemainsPage::decode(answer.items()).unwrap().commands {
+            if let Action::Moderate(erase) = RoomCommand::decode(&mut Reader::new(command)).unwrap().action {
+                erased.push(erase.seq);
+            }
+        }
+        erased
+    }
+}
+
+#[test]
+fn lost_removals_are_repeated_once_and_the_other_file_stays() {
+    let mut old = Shard::new(4);
+    let ids = old.send_files();
+    let fork = old.fork();
+    ids[1..].iter().for_each(|id| old.remove_as_moderator(id));
+    let witness = old.witness(fork);
+
+    let mut shard = Shard::new(4);
+    shard.send_files();
+    shard.reconcile(&witness);
+
+    assert_eq!(shard.ask(RepairQuery::Files { room: "old", seq: SEQ }).items().rest(), ids[0].as_bytes());
+    assert_eq!(shard.last_body(), body_with(&ids[..1]));
+    assert!(!shard.reconcile(&witness).iter().any(Step::is_repeat));
+}
+
+#[test]
+fn a_lost_removal_spares_a_new_message_with_the_same_sequence() {
+    let mut old = Shard::new(4);
+    let fork = old.fork();
+    let ids = old.send_files();
+    old.remove_as_moderator(&ids[0]);
+
+    let mut shard = Shard::new(4);
+    shard.send_files();
+    assert!(!shard.reconcile(&old.witness(fork)).iter().any(Step::is_repeat));
+}
+
+#[test]
+fn a_repeated_deletion_erases_a_moderators_removal_that_has_outlived_the_message() {
+    let mut shard = Shard::new(4);
+    let ids = shard.send_files();
+    shard.remove_as_moderator(&ids[0]);
+    assert_eq!(shard.erasures_of_deletion(shard.op, true), [SEQ - 1, SEQ]);
+
+    let rule = Retain { tenant: TENANT, room: "", user: "admin", messages: Some(1), age_s: None };
+    let mut command = Vec::new();
+    Command::Retain(rule).encode(&mut command).unwrap();
+    shard.execute(&command);
+
+    assert_eq!(shard.erasures_of_deletion(shard.op, true), [SEQ + 1]);
+    assert!(shard.erasures_of_deletion(shard.op, false).is_empty());
+    assert!(shard.erasures_of_deletion(1, true).is_empty(), "the name has a new user");
+}
