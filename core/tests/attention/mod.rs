@@ -7,7 +7,7 @@ mod threads;
 
 use serde_json::{Value, json};
 
-use crate::rooms::{harness_of_release, team};
+use crate::rooms::{harness_of_release, team, upgrade};
 use crate::support::gateway::Harness;
 use crate::support::users::User;
 
@@ -40,4 +40,15 @@ fn a_shard_of_release_3_neither_lists_nor_ignores_the_feature() {
     ] {
         assert_eq!(ada.error(harness, method, fields), "upgrade_pending", "{method}");
     }
+}
+
+#[test]
+fn readiness_awaits_the_release_that_has_the_feature() {
+    let harness = &mut harness_of_release(3);
+    harness.pass(2_000);
+    assert!(!harness.edge(0).has_newest_features());
+
+    upgrade(harness);
+    harness.pass(2_000);
+    assert!(harness.edge(0).has_newest_features());
 }

@@ -80,11 +80,18 @@ impl Edge {
         serves && !self.connections.is_draining() && !self.awaits_clock_check()
     }
 
-    /// Whether the edge knows that its open shards have all features that clients can use. A new shard takes a moment
-    /// to reach the release that has them.
+    /// Whether the edge knows that its open shards have all features of release 3.
     #[must_use]
     pub fn has_all_features(&self) -> bool {
         self.shards.upstreams().all(|shard| shard.support.rules().guards)
+    }
+
+    /// Whether the edge knows that its open shards run the newest release. A new shard takes a moment to reach it, and a
+    /// client keeps the features of its login.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_newest_features(&self) -> bool {
+        self.shards.upstreams().all(|shard| shard.support.expected_rules().content)
     }
 
     /// The age in seconds of the oldest deletion of a user that this edge knows to be unfinished, or zero. A comparison

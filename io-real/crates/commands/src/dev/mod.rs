@@ -202,7 +202,7 @@ impl Dev {
         let (handle, mut ready, began) = (reactor.handle(), Some(ready), Instant::now());
         let note = move |_: &Node, edge: Option<&Edge>| {
             let is_ready =
-                |edge: &Edge| edge.is_ready() && (edge.has_all_features() || began.elapsed() > UPGRADE);
+                |edge: &Edge| edge.is_ready() && (edge.has_newest_features() || began.elapsed() > UPGRADE);
             if let Some(ready) = ready.take_if(|_| edge.is_some_and(is_ready)) {
                 let _ = ready.send(());
             }

@@ -17,7 +17,8 @@ use tigerchat_runtime::stdout::printable;
 
 use crate::admin::Report;
 
-/// How long a starting edge waits for release 2. A new shard gets there within a round of pings, and a held one never.
+/// How long a starting edge waits for the newest release. A new shard needs a few rounds of pings, and a held one
+/// never gets there.
 const UPGRADE_MAX: Duration = Duration::from_secs(2);
 /// The interval of the views of a busy loop. An idle one takes a view whenever it wakes up.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -43,7 +44,7 @@ pub struct Observer {
 impl Observer {
     /// Call it after each turn.
     pub fn edge(&mut self, edge: Option<&Edge>, now: Instant) -> EdgeState {
-        edge.map_or(EdgeState::Absent, |edge| self.judge(edge.is_ready(), edge.has_all_features(), now))
+        edge.map_or(EdgeState::Absent, |edge| self.judge(edge.is_ready(), edge.has_newest_features(), now))
     }
 
     fn judge(&mut self, has_session: bool, is_upgraded: bool, now: Instant) -> EdgeState {

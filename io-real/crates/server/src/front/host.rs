@@ -71,7 +71,7 @@ impl Shared {
                 break;
             }
             let edge = front.edge();
-            let state = [edge.is_ready(), edge.has_all_features(), edge.is_drained()];
+            let state = [edge.is_ready(), edge.has_newest_features(), edge.is_drained()];
             if known.replace(state) != Some(state) {
                 self.has_news.store(true, Ordering::SeqCst);
                 self.outbox.waker.wake()?;
