@@ -11,6 +11,7 @@ use tigerchat_protocol::types::Instant;
 
 use crate::driver::{Driver, TokenSource};
 use crate::edge::{self, Edge};
+use crate::ledger::bare::BareKeeper;
 use crate::ledger::{Ledger, RECENT_VIEWS};
 use crate::shared::{Keeper, Shared};
 use crate::store::Stores;
@@ -55,8 +56,13 @@ impl Client {
     /// server's binary lacks the code for the rest.
     #[doc(hidden)]
     pub fn bare_builder(edges: Vec<String>, outbox: Option<FileStore>) -> Builder {
-        let store = outbox.map(|outbox| Stores { outbox: Box::new(outbox), records: None });
-        Builder { store, ..Builder::new(edges) }
+        let mut builder = Builder::new(edges);
+        if let Some(outbox) = outbox {
+            builder.store = Some(Stores { outbox: Box::new(outbox), records: None });
+            builder.config.checks_tenant = true;
+            builder.open_ledger = Some(|_, saved| Ok(Box::new(BareKeeper::open(saved))));
+        }
+        builder
     }
 }
 

@@ -120,6 +120,7 @@ impl Client {
     }
 
     /// Takes the writes that an earlier client left in the store, with their outcomes. They are sent in any case.
+    /// Those of other users are left out once the user is known.
     #[must_use]
     pub fn recovered(&self) -> Vec<(QueuedWrite, Pending<Receipt>)> {
         std::mem::take(&mut self.shared().lock().recovered)

@@ -175,6 +175,12 @@ impl Inner {
 
     pub(crate) fn end_turn(&mut self) -> Turn {
         let outputs = Vec::from_iter(std::iter::from_fn(|| self.session.poll()));
+        for output in &outputs {
+            if let Output::Written(ticket, Err(Failure::UserChanged)) = output {
+                self.recovered.retain(|(write, _)| write.ticket != *ticket);
+            }
+        }
+
         let notices = self.session.take_notices();
         let mut turn =
             Turn { batch: StoreBatch::of(&outputs), outputs, notices, deadline: self.session.deadline() };

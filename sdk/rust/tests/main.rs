@@ -117,6 +117,19 @@ fn a_file_store_cut_at_any_byte_of_its_last_batch_has_the_earlier_ones() {
 }
 
 #[test]
+fn a_file_store_keeps_no_sent_text_after_an_erasure() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("outbox");
+    let mut store = FileStore::open(&path).unwrap();
+
+    for write in [write(1, "secret"), QueuedWrite { method: "erase".into(), ..write(2, "") }] {
+        store.apply(&[Change::Save(write.clone())]).unwrap();
+        store.apply(&[Change::Remove(write.ticket)]).unwrap();
+    }
+    assert!(!std::fs::read_to_string(&path).unwrap().contains("secret"));
+}
+
+#[test]
 fn a_file_store_stays_small_and_keeps_what_is_unresolved() {
     let folder = tempfile::tempdir().unwrap();
     let (path, long) = (folder.path().join("outbox"), "x".repeat(100_000));

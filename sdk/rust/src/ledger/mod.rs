@@ -4,6 +4,7 @@
 //! Invariant: a message of a timeline is committed, in the outbox or among the failed writes, until the application
 //! cancels it or logs out. The data of another owner is never sent or deleted.
 
+pub(crate) mod bare;
 mod copies;
 mod failed;
 mod methods;
@@ -229,10 +230,7 @@ impl Keeper for Ledger {
             return;
         }
         self.is_identified = true;
-        self.set_owner(Owner {
-            tenant: session.tenant().map(|tenant| tenant.0),
-            user: session.user().map(Into::into),
-        });
+        self.set_owner(Owner::of(session));
 
         self.queued.retain(|ticket, queued| {
             let is_own = self.owner.may_be(&queued.stamp.owner);

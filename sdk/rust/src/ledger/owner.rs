@@ -1,6 +1,7 @@
 //! The user and tenant that stored data belongs to.
 
 use serde::{Deserialize, Serialize};
+use tigerchat_protocol::client::Session;
 
 use crate::{Json, QueuedWrite, Ticket};
 
@@ -16,6 +17,10 @@ pub(super) struct Owner {
 }
 
 impl Owner {
+    pub(super) fn of(session: &Session) -> Self {
+        Self { tenant: session.tenant().map(|tenant| tenant.0), user: session.user().map(Into::into) }
+    }
+
     pub(super) fn may_be(&self, other: &Self) -> bool {
         self.tenant.zip(other.tenant).is_none_or(|(own, other)| own == other)
             && self.user.as_ref().zip(other.user.as_ref()).is_none_or(|(own, other)| own == other)

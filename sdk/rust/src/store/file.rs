@@ -61,10 +61,22 @@ impl FileStore {
         Ok(Self { path, file, writes, allowance, _lock: lock })
     }
 
+    /// Of several queued erasures only the last counts, so that they share one rewrite.
+    fn ends_erasure(&self, change: &Change) -> bool {
+        let Change::Remove(ticket) = change else { return false };
+        let is_erasure = |write: &QueuedWrite| write.method == "erase";
+
+        self.writes.get(ticket).is_some_and(is_erasure)
+            && self.writes.values().filter(|write| is_erasure(write)).all(|write| write.ticket <= *ticket)
+    }
+
     fn append(&mut self, changes: &[Change]) -> io::Result<()> {
+        // An earlier line may have the text that the user has erased.
+        let ends_erasure = changes.iter().any(|change| self.ends_erasure(change));
+
         changes.iter().for_each(|change| change.apply_to(&mut self.writes));
         let line = encode(changes)?;
-        if line.len() > self.allowance {
+        if ends_erasure || line.len() > self.allowance {
             (self.file, self.allowance) = rewrite(&self.path, &self.writes)?;
             return Ok(());
         }
