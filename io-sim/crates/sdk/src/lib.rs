@@ -25,6 +25,7 @@ mod devices;
 mod error;
 #[path = "sdk/global.rs"]
 mod global;
+#[expect(dead_code, reason = "only the terminal client has a bare keeper")]
 #[path = "sdk/ledger/mod.rs"]
 mod ledger;
 #[path = "sdk/params.rs"]
