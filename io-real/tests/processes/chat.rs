@@ -95,6 +95,26 @@ fn json_lines_get_results_and_errors_by_their_number() {
 }
 
 #[test]
+fn an_outbox_keeps_a_message_for_its_author() {
+    let folder = Folder::new("chat-outbox");
+    let dev = Dev::start(&folder.0);
+    let path = folder.0.join("outbox");
+    let arguments = ["--outbox", path.to_str().unwrap()];
+    assert_eq!(run(chat(&dev, "ada", &arguments), "Hello\n").0, 0);
+
+    // As after a crash before the answer.
+    let log = std::fs::read_to_string(&path).unwrap();
+    let unanswered: String = log.split_inclusive('\n').take_while(|line| !line.contains("remove")).collect();
+    std::fs::write(&path, unanswered).unwrap();
+
+    let (code, output, errors) = run(chat(&dev, "bob", &arguments), "Hi\n");
+    assert!(code == 0 && !output.contains("bob: Hello"), "{output}{errors}");
+
+    assert_eq!(run(chat(&dev, "ada", &arguments), "").0, 0);
+    assert!(std::fs::read_to_string(&path).unwrap().contains("Hello"), "it was there when her run began");
+}
+
+#[test]
 fn a_conversation_over_tls_continues_after_its_server_was_killed() {
     let mut nodes = Nodes::started(&["a"]);
     std::fs::write(nodes.path("token"), &nodes.token).unwrap();
