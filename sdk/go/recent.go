@@ -185,6 +185,7 @@ func (r *recentViews) erase(room string, seq uint64) {
 	hasText := func(e Event) bool { return !e.Erased && (e.Seq == seq || e.Edited != nil && e.Edited.Seq == seq) }
 	isLast := func(item InboxRoom) bool { return item.Room == room && item.Last != nil && hasText(*item.Last) }
 
+	r.needsScrub = true
 	for key, view := range r.views {
 		if view.Page != nil && key.Room == room && slices.ContainsFunc(view.Page.Messages, hasText) {
 			view.Page = new(*view.Page)
@@ -219,7 +220,8 @@ func (r *recentViews) save(ctx context.Context) error {
 	views := maps.Clone(r.views)
 	needsScrub := r.needsScrub
 	clear(r.unsaved)
-	r.needsScrub = false
+	// An open view may have yet to replace its copy.
+	r.needsScrub = needsScrub && len(keys) == 0
 	r.mu.Unlock()
 	if len(keys) == 0 {
 		return nil

@@ -27,7 +27,7 @@ type ViewStore interface {
 	// PutViews adds or replaces these values, and deletes the keys whose value is nil.
 	PutViews(ctx context.Context, views map[string][]byte) error
 	// Scrub overwrites what is left of deleted data, if the store can. [Client.Logout] calls it, and so does a client
-	// that has read its stored copies again.
+	// that has read its stored copies again, or has erased a message.
 	Scrub(ctx context.Context) error
 }
 

@@ -84,6 +84,17 @@ def test_lost_access_drops_the_recent_copy(proxy, start_app, cluster, device, ro
     assert not messages_of(Timeline(app, device, room).do("view_get"))
 
 
+def test_an_own_erasure_leaves_no_text_in_the_store(start_app, device, room, tmp_path):
+    app = start_app()
+    timeline = Timeline(app, device, room)
+    timeline.send("private: mistake")
+    timeline.expect(("private: mistake", "sent"))
+    (message,) = timeline.assert_current()
+
+    app.result(app.change("erase", room, message["seq"]))
+    wait_until("the text has left the store", lambda: not has_private_text(tmp_path))
+
+
 def test_copies_catch_up_without_a_view(cluster, proxy, driver_command, start_app, device, room, user, tmp_path):
     if driver_command[0] == "node":
         pytest.skip("TypeScript waits for an hour, so its own tests check this with another clock")
@@ -125,6 +136,25 @@ def test_another_user_leaves_the_store_alone(cluster, proxy, start_app, device, 
     app = start_app()
     Timeline(app, device, room).expect(("private: read", "sent"), ("of bob", "sent"), ("private: pending", "sent"))
     assert [entry["body"] for entry in app.failed()] == ["private: failed"]
+
+
+def test_the_first_login_claims_what_was_written_before(cluster, proxy, start_app, device, room, user, bob):
+    slow = f"{room}.slow"
+    cluster.call("room_create", room=slow, key=new_key(), members=[user, "bob"], slow_mode=3600)
+    proxy.disconnect()
+    app = start_app(user, False)
+    timeline = Timeline(app, device, slow)
+    for body in ("first", "delayed", "behind it"):
+        timeline.send(body)
+
+    proxy.heal()
+    timeline.expect(("first", "sent"), ("delayed", "pending"), ("behind it", "pending"))
+    app.close()
+
+    cluster.call("room_update", room=slow, key=new_key(), slow_mode=0)
+    other = start_app("bob")
+    other.result(*other.publish(slow, ["of bob"]))
+    assert [body for _, body in messages(cluster, slow, "bob")] == ["of bob"]
 
 
 def test_a_first_token_of_another_user_sends_nothing(proxy, start_app, device, room, bob):

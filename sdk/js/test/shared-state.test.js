@@ -5,7 +5,7 @@ import { memoryStore } from "tigerchat";
 import { settle, setUp } from "./fake-edge.js";
 
 const HOUR_MS = 3_600_000;
-const ENTRY = { id: "other", key: "01ba60d3380070008000000000000001", user: "ada", method: "publish", params: { room: "r", body: "hi" } };
+const ENTRY = { id: "other", key: "01ba60d3380070008000000000000001", user: "ada", tenant: 1, method: "publish", params: { room: "r", body: "hi" } };
 
 /** A client whose store the test reads, and changes as another tab would. */
 function setUpStore(t, { entries = [], records = {} } = {}) {

@@ -1,6 +1,7 @@
 import { type FileHandle, readFile } from "node:fs/promises";
 import { resolve } from "node:path";
 import type { OutboxEntry, OutboxStore, RecordStore } from "../outbox/store.js";
+import type { Owner } from "../owner.js";
 import { replaceFile } from "./durable.js";
 import { hasCode, lock } from "./file-lock.js";
 import { readRecords, writeRecord } from "./record-files.js";
@@ -9,7 +10,7 @@ const HEADER = '{"tigerchat_outbox":1}';
 /** The file is rewritten when it has this many more lines than twice its entries. */
 const SLACK_LINES = 4096;
 
-type Change = { add: OutboxEntry } | { id: string; key: string } | { remove: string };
+type Change = { add: OutboxEntry } | { id: string; key: string } | { remove: string } | { claim: string; owner: Owner };
 
 /**
  * An outbox in a file, for one client at a time and one user. It is a log of JSON lines, readable by its owner only,
@@ -73,6 +74,10 @@ class FileStore implements OutboxStore {
     return key;
   }
 
+  claimEntry(id: string, owner: Owner): Promise<void> {
+    return this.#commit({ claim: id, owner });
+  }
+
   remove(id: string): Promise<void> {
     return this.#commit({ remove: id });
   }
@@ -117,7 +122,11 @@ class FileStore implements OutboxStore {
       throw error;
     }
     this.#lines += changes.length;
+    const endsErasure = changes.some((change) => "remove" in change && isErasure(this.#entries.get(change.remove)));
     for (const change of changes) apply(this.#entries, change);
+
+    // An earlier line may have the erased text. Queued erasures share one rewrite, and the next write repeats a failed one.
+    if (endsErasure && ![...this.#entries.values()].some(isErasure)) await this.#rewrite().catch(() => {});
   }
 
   /** Atomically replaces the file with one that has only the pending entries. */
@@ -130,6 +139,10 @@ class FileStore implements OutboxStore {
   }
 }
 
+function isErasure(entry?: OutboxEntry): boolean {
+  return entry?.method === "erase";
+}
+
 function toLines(changes: Change[]): string {
   return changes.map((change) => `${JSON.stringify(change)}\n`).join("");
 }
@@ -140,6 +153,9 @@ function apply(entries: Map<string, OutboxEntry>, change: Change): void {
     entries.set(change.add.id, change.add);
   } else if ("remove" in change) {
     entries.delete(change.remove);
+  } else if ("claim" in change) {
+    // Earlier versions skip this line, because it has no `id`.
+    Object.assign(entries.get(change.claim) ?? {}, change.owner);
   } else {
     const entry = entries.get(change.id);
     if (entry) entry.key = change.key;

@@ -1,3 +1,4 @@
+import { isForeign } from "../owner.js";
 import type { OutboxEntry, OutboxStore, RecordStore } from "./store.js";
 
 /** The number of removed entries whose keys are kept for tabs that still hold them. */
@@ -80,6 +81,13 @@ export function browserStore(name: string): OutboxStore {
       }),
 
     add: (entry) => transact((pending) => pending.add(entry)),
+
+    claimEntry: (id, owner) =>
+      transact((pending) => {
+        then(pending.index("id").openCursor(id), (cursor) => {
+          if (cursor && !isForeign(cursor.value as Stored, owner)) cursor.update({ ...(cursor.value as Stored), ...owner });
+        });
+      }),
 
     swapKey: (id, expected, key) =>
       transact((pending, done, give) => {

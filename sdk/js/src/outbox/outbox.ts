@@ -306,6 +306,7 @@ export class Outbox {
   #onStored(item: Item, onQueued?: (entry: OutboxEntry) => void): void {
     if (this.#isForeign(item)) return this.#release(item);
     item.stored = true;
+    this.#claim(item);
     if (item.entry.replaces && this.#items.has(item)) this.failures.forget(item.entry.replaces);
     if (onQueued) guarded(() => onQueued(item.entry));
     if (item.entry.method !== "read") this.#options.onChange({ type: "queued", entry: item.entry });
@@ -317,12 +318,23 @@ export class Outbox {
     return isForeign(entry, this.#connection);
   }
 
+  /** Stores the owner of an entry from before the first connection, so that no later user of the store sends it. */
+  #claim({ entry, stored }: Item): void {
+    const { login, user, tenant = entry.tenant } = this.#connection;
+    if (!login || !stored || (entry.user === user && entry.tenant === tenant)) return;
+
+    Object.assign(entry, { user, tenant });
+    // A full disk must not stop the chat. The user's next run claims the entry again.
+    this.#storage.run(async (store) => store.claimEntry?.(entry.id, { user, tenant })).catch(() => {});
+  }
+
   #onConnected(): void {
     // After a failure, the other tabs' entries stay in the store for the next connection.
     if (this.#storage.store.reload) this.#reload(true).catch(() => {});
     // The lanes must not send before all entries of other users are gone.
     for (const item of this.#items) item.stored &&= !this.#isForeign(item);
     for (const item of this.#items) if (this.#isForeign(item)) this.#release(item);
+    for (const item of this.#items) this.#claim(item);
     this.failures.update();
     for (const lane of this.#lanes.values()) lane.pump();
   }
