@@ -18,7 +18,7 @@ use crate::store::rows::{RowTable, Source};
 use crate::wire::chat::Command;
 use crate::wire::codec::Reader;
 use crate::wire::global::GlobalChange;
-use crate::wire::people::PersonChange;
+use crate::wire::people::{PersonChange, REPORTS};
 use crate::wire::rooms::{Action, Change, DIRECT, Finding, Guarded, KIND_ROOM, Subject};
 
 /// A pass ends after this many commands that lack a block.
@@ -215,6 +215,10 @@ impl Chat {
             }
             Action::Entry(_, Change::QuotingReport(ref quote)) => {
                 self.is_withdrawn(source, subject.tenant, quote);
+                user
+            }
+            Action::Entry(_, Change::Update(_)) if room == REPORTS => {
+                self.quoting_epoch(source, subject.tenant);
                 user
             }
             Action::Entry(_, Change::Depart) => user,

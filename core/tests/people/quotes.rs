@@ -64,11 +64,10 @@ fn an_edge_that_has_not_opened_the_shard_of_reports_quotes_and_withdraws() {
 }
 
 #[test]
-fn an_erasure_awaits_the_shard_of_reports_after_quotes_are_turned_off() {
+fn an_erasure_awaits_the_shard_of_reports_after_the_setting_is_removed() {
     let TwoShards { harness, message, .. } = &mut two_shards();
     let server = harness.user(0, "server");
     harness.edge(0).quote_in_reports(&[]);
-    harness.edge(0).expect_earlier_quotes(&[TenantId(1)]);
     shards::stop(&mut harness.others[0]);
 
     harness.send(0, server.connection, &json!({"id": 7, "erase": message}).to_string());
@@ -86,6 +85,32 @@ fn no_report_quotes_while_an_edge_of_an_earlier_version_may_run() {
     shards::finish_upgrade(harness, &[1]);
     report(harness, "after", "threat");
     assert_eq!(reported(harness, "quote"), json!([null, "threat"]));
+}
+
+#[test]
+fn quotes_need_a_directory_if_a_node_has_only_an_edge() {
+    let mut with_directory = shards::harness(&[1]);
+    with_directory.pass(500);
+    shards::finish_upgrade(&mut with_directory, &[1]);
+
+    for (harness, quotes) in [(harness(), json!([null])), (with_directory, json!(["threat"]))] {
+        let harness = &mut quoting(harness);
+        harness.edge(1).expect_separate_edges(true);
+        report(harness, "open", "threat");
+        assert_eq!(reported(harness, "quote"), quotes);
+    }
+}
+
+#[test]
+fn the_room_of_reports_becomes_immutable_only_without_quotes() {
+    let update = json!({"room": "@reports", "immutable": true});
+    let plain = &mut harness();
+    report(plain, "open", "threat");
+    plain.user(0, "server").ok(plain, "room_update", update.clone());
+
+    let quoted = &mut quoting(harness());
+    report(quoted, "open", "threat");
+    assert_eq!(quoted.user(0, "server").error(quoted, "room_update", update), "forbidden");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The index of the reports that quote a message, and their erasure.
 //!
-//! Invariant: once a withdrawal is complete, no report in a mutable room quotes its entry or its user.
+//! Invariant: once a withdrawal is complete, no report quotes its entry or its user.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -11,10 +11,10 @@ use crate::chat::rows::people::id_key;
 use crate::chat::rows::{Claim, Tag, message_of};
 use crate::chat::{Chat, Done, SECOND, StoredName, Turn, name_excess};
 use crate::errors::ErrorCode;
-use crate::store::rows::{Life, Source, concat};
+use crate::store::rows::{Bytes, Life, Source, concat};
 use crate::types::TenantId;
 use crate::wire::chat::{Erase, JSON, Key, Outcome, Publish};
-use crate::wire::people::{PersonId, Quote, Withdrawal, person_id};
+use crate::wire::people::{PersonId, Quote, REPORTS, Withdrawal, person_id};
 use crate::wire::rooms::{Finding, Role, Subject};
 
 /// How long a withdrawal bars quotes. An edge may have read the message for a report just before its erasure.
@@ -25,6 +25,11 @@ const PLACE_BYTES: usize = 12;
 /// Stands for an entry in the keys of rows. It differs from every user's id, because no name has a space.
 fn entry_id(tenant: TenantId, room: &str, epoch: u64, seq: u64) -> PersonId {
     person_id(tenant, &format!("{room} {epoch} {seq}"))
+}
+
+/// The key of the row with the epoch of the last room of reports that has had a quote. No entry has the sequence 0.
+fn quoting_room_key(tenant: TenantId) -> Bytes {
+    id_key(Tag::Quoted, &entry_id(tenant, REPORTS, 0, 0), &[])
 }
 
 /// The ids whose withdrawal ends a quote.
@@ -41,6 +46,18 @@ fn withdrawn_id(subject: Subject<'_>, withdrawal: &Withdrawal<'_>) -> PersonId {
 }
 
 impl Chat {
+    /// The epoch of the tenant's last room of reports that has had a quote.
+    pub(in crate::chat) fn quoting_epoch(&self, source: &mut Source<'_>, tenant: TenantId) -> Option<u64> {
+        let row = self.row_or_empty(source, &quoting_room_key(tenant));
+        row.first_chunk().copied().map(u64::from_le_bytes)
+    }
+
+    pub(super) fn has_had_quotes(&self, turn: Turn, entry: &Publish<'_>, id: RoomId) -> bool {
+        turn.rules.accounts
+            && entry.room == REPORTS
+            && self.quoting_epoch(&mut Source::fetched(), entry.tenant) == Some(self.room_row(id).epoch)
+    }
+
     pub(in crate::chat) fn is_withdrawn(
         &self,
         source: &mut Source<'_>,
@@ -77,6 +94,10 @@ impl Chat {
             for source in sources_of(entry.tenant, quote) {
                 self.forest.rows.put(&id_key(Tag::Quoted, &source, &place), life, &value);
             }
+
+            let epoch = self.room_row(id).epoch;
+            let room_life = self.life_in(id);
+            self.forest.rows.put(&quoting_room_key(entry.tenant), room_life, &epoch.to_le_bytes());
         }
         self.append_as(turn, entry, Stored { body: body.as_deref(), ..Stored::default() }, id, feed)
     }
@@ -145,11 +166,14 @@ impl Chat {
         if self.has_moved(subject.tenant, subject.room) {
             return Err(turn.refused(ErrorCode::WrongShard));
         }
-        self.check_row_space(Claim::Reserve).map_err(|error| turn.refused(error))?;
+
+        let room = self.rooms.find(&self.forest, subject.tenant, subject.room);
+        if room.is_some() || withdrawal.bars_late_reports {
+            self.check_row_space(Claim::Reserve).map_err(|error| turn.refused(error))?;
+        }
 
         let withdrawn = withdrawn_id(subject, withdrawal);
         let prefix = id_key(Tag::Quoted, &withdrawn, &[]);
-        let room = self.rooms.find(&self.forest, subject.tenant, subject.room);
         let mut may_have_more = false;
 
         if let Some(id) = room.filter(|id| self.require_mutable(*id).is_ok()) {

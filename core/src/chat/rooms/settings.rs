@@ -41,6 +41,9 @@ impl Chat {
         if settings.retain_until_read == Some(true) && self.is_global(id) {
             return Err(UnfitRegions::UntilRead.into());
         }
+        if settings.is_immutable && self.has_had_quotes(turn, entry, id) {
+            return Err(ErrorCode::Forbidden.into());
+        }
         self.check_settings(Some(id), settings)?;
         if turn.rules.skips_repeated_changes && self.has_settings(id, settings) {
             return Ok(self.keep_unchanged(turn, id, entry)?);

@@ -66,6 +66,8 @@ pub(crate) struct Env {
     pub(crate) quoting_tenants: Vec<TenantId>,
     /// The tenants that have turned that off, and whose earlier reports may have quotes.
     pub(crate) formerly_quoting_tenants: Vec<TenantId>,
+    /// Some edge has no replica on its node, so a shard's release does not show its version.
+    pub(crate) has_separate_edges: bool,
     pub(crate) attachments: Option<Attachments>,
     /// The replicas on this edge's node, whose feeds need no network.
     pub(crate) local_replicas: Vec<Address>,
@@ -110,6 +112,7 @@ impl Env {
             global_policies: Vec::new(),
             quoting_tenants: Vec::new(),
             formerly_quoting_tenants: Vec::new(),
+            has_separate_edges: false,
             attachments: None,
             encoder: Encoder::new(config.cluster),
             config,

@@ -118,6 +118,9 @@ fn missing_role(action: &Action<'_>) -> Option<&'static str> {
         | Action::Entry(_, Change::Edit { .. } | Change::React { .. }) => {
             "the role `reader` does not allow writing, and leaving the room does not end it"
         }
+        Action::Entry(entry, Change::Update(settings)) if entry.room == REPORTS && settings.is_immutable => {
+            "the room of reports cannot become immutable once it has had a quote"
+        }
         Action::Entry(entry, Change::Member { .. }) if entry.room == REPORTS => {
             "the room of reports has no members"
         }

@@ -96,10 +96,16 @@ impl Edge {
         self.env.quoting_tenants = tenants.into();
     }
 
-    /// Names the tenants whose earlier reports may have such a copy, so that a backend's erasure waits for its removal.
+    /// Names the tenants that have turned that off. Another edge may still quote, so a backend's erasure bars late quotes.
     #[doc(hidden)]
     pub fn expect_earlier_quotes(&mut self, tenants: &[TenantId]) {
         self.env.formerly_quoting_tenants = tenants.into();
+    }
+
+    /// Sets whether some edge has no replica on its node. Quotes then need a directory, which knows that edge's version.
+    #[doc(hidden)]
+    pub fn expect_separate_edges(&mut self, has_any: bool) {
+        self.env.has_separate_edges = has_any;
     }
 
     /// Names the cluster and its peers. Without that, it can neither create global rooms nor exchange their entries.

@@ -1,6 +1,6 @@
 //! The withdrawal of an entry's quotes after a backend has erased the entry.
 //!
-//! Invariant: in a tenant that has turned quotes on or off, such an erasure succeeds only once its withdrawal is complete.
+//! Invariant: once the cluster can have quotes, such an erasure succeeds only once its withdrawal is complete.
 
 use rand_chacha::rand_core::Rng as _;
 
@@ -32,15 +32,16 @@ impl Edge {
             return false;
         }
 
-        // Any other tenant may have removed the setting, but its erasures must not depend on a second shard.
-        let waits = self.env.quoting_tenants.contains(&erase.tenant)
+        let has_setting = self.env.quoting_tenants.contains(&erase.tenant)
             || self.env.formerly_quoting_tenants.contains(&erase.tenant);
+        // Any other tenant may have removed the setting. Only the shard of its reports knows whether it has quotes.
+        let waits = has_setting || self.env.routing.map().is_none_or(|map| map.is_upgraded);
         let number = if waits { self.block_copies.start((waiter, shard, *outcome), 1) } else { UNAWAITED };
         let withdrawal = Withdrawal {
             room: erase.room,
             epoch: outcome.epoch,
             seq: erase.seq,
-            bars_late_reports: waits,
+            bars_late_reports: has_setting,
             ..Withdrawal::default()
         };
         self.submit_withdrawal(number, command.action.subject(), withdrawal);

@@ -69,6 +69,7 @@ impl Config {
             ..base.gateway
         };
         let signals: u32 = values.parsed("limits.user_signals_per_second");
+        self.warn_of_withheld_quotes();
         Ok(EdgeOptions {
             limits: base.limits,
             rates: self.rate_limits(),
@@ -86,6 +87,7 @@ impl Config {
             reserved_profiles: tenants::ids_with(&self.tenants, |it| it.reserves_profiles),
             quoting_tenants: tenants::ids_with(&self.tenants, |it| it.quotes_reports),
             formerly_quoting_tenants: tenants::ids_with(&self.tenants, |it| it.quotes_reports.map(|on| !on)),
+            has_separate_edges: self.has_separate_edges(),
             quotas: tenants::quotas(&self.tenants),
             fair_shares: tenants::fair_shares(if values.parsed("edge.fair_shares") {
                 &self.tenants
@@ -98,6 +100,22 @@ impl Config {
             attachments: base.attachments,
             gateway,
         })
+    }
+
+    fn has_separate_edges(&self) -> bool {
+        self.nodes.iter().any(|node| node.edge && node.replica.is_none())
+    }
+
+    fn warn_of_withheld_quotes(&self) {
+        if self.tenants.iter().any(|it| it.quotes_reports == Some(true))
+            && self.has_separate_edges()
+            && !self.values.is_given("cluster.shards")
+            && !self.last_directory().directory().exists()
+        {
+            tracing::warn!(
+                "report_quotes has no effect without a directory, because a node has only an edge: run `tigerctl shard add`"
+            );
+        }
     }
 
     fn global_policy(&self, tenant: &tenants::Tenant) -> GlobalPolicy {
