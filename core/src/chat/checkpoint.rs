@@ -34,6 +34,13 @@ pub(super) fn restore(chat: &mut Chat) -> Result<(), Malformed> {
 
 /// The part of [`restore`] that does not look at history, and so also works between checkpoints.
 pub(super) fn reindex(chat: &mut Chat) -> Result<(), Malformed> {
+    assert!(chat.evicted_rows() == 0, "empty indexes are filled from all rooms");
+    reindex_resident(chat, &[])
+}
+
+/// Like [`reindex`], but the index of names, the quotas and the sums of bytes already count the evicted rows. `key_tags`
+/// has, by slot, the tags of the keys that would need an evicted name.
+pub(super) fn reindex_resident(chat: &mut Chat, key_tags: &[u32]) -> Result<(), Malformed> {
     let counters = *Counters::at(&chat.forest, 0);
     require(counters.frozen_until() == 0 || Rules::of(counters.release()).time_resets)?;
     chat.forest.hurry_until(counters.hurry.get());
@@ -56,8 +63,8 @@ pub(super) fn reindex(chat: &mut Chat) -> Result<(), Malformed> {
     chat.changes.restore(&chat.forest, chat.rooms.len())?;
     restore_usage(chat);
 
-    chat.stored = tables::StoredBytes::restore(&chat.forest, chat.rooms.len())?;
-    restore_keys(chat)?;
+    chat.stored.add_resident_rows(&chat.forest, chat.rooms.len())?;
+    restore_keys(chat, key_tags)?;
     restore_threads(chat)
 }
 
@@ -122,6 +129,13 @@ fn implied_records(chat: &Chat) -> u64 {
 /// Checks that the slots in use are contiguous.
 fn restore_rooms(chat: &mut Chat) -> Result<(), Malformed> {
     for id in (0..chat.limits.rooms).map(RoomId) {
+        // Only an existing room has an origin.
+        if chat.forest.is_evicted(Origin::TABLE, id.0) {
+            require(id.0 == chat.rooms.len() && !chat.details(id).has(tables::DELETED))?;
+            chat.rooms.restore_evicted();
+            continue;
+        }
+
         let first = chat.forest.first(number(&chat.forest, id));
         let Some((room, name)) = tables::checked_room(&chat.forest, id)? else {
             require(first == 1)?;
@@ -139,7 +153,8 @@ fn restore_rooms(chat: &mut Chat) -> Result<(), Malformed> {
         }
 
         require(if chat.is_extended() { is_room_id(name) } else { is_room_name(name) })?;
-        require(chat.rooms.find(&chat.forest, room.tenant, name).is_none())?;
+        // The search could meet an evicted name with the same hash.
+        require(chat.evicted_rows() > 0 || chat.rooms.find(&chat.forest, room.tenant, name).is_none())?;
         chat.rooms.restore(Some((room.tenant, name)));
     }
 
@@ -159,7 +174,7 @@ fn restore_retention(chat: &mut Chat) -> Result<(), Malformed> {
 }
 
 /// Key rows are contiguous too: slots are filled in order and then reused, never freed.
-fn restore_keys(chat: &mut Chat) -> Result<(), Malformed> {
+fn restore_keys(chat: &mut Chat, key_tags: &[u32]) -> Result<(), Malformed> {
     require(AuthorRow::all(&chat.forest).all(|(slot, row)| chat.dedup.restore_author(slot, row)))?;
     for (slot, &used) in KeyRow::all(&chat.forest) {
         let flags = if chat.rules().keys_outlive_rooms { tables::KEY_FLAGS } else { 0 };
@@ -170,8 +185,12 @@ fn restore_keys(chat: &mut Chat) -> Result<(), Malformed> {
             let least = u64::from(!used.has(tables::NO_ENTRY));
             require(chat.rooms.has_slot(id) && (least..=chat.room_row(id).head).contains(&used.seq.get()))?;
         }
-        let name = id.map_or("", |id| tables::room_name(&chat.forest, id));
-        let tag = if used.has(tables::NAMED) { used.tag.get() } else { tables::name_tag(name) };
+        let name = id.map_or(Some(""), |id| tables::resident_name(&chat.forest, id));
+        let tag = if used.has(tables::NAMED) {
+            used.tag.get()
+        } else {
+            name.map_or_else(|| key_tags[slot as usize], tables::name_tag)
+        };
         require(chat.dedup.restore_used(&chat.forest, used, tag, id.map(|id| chat.key_scope(id))))?;
     }
 
@@ -229,12 +248,7 @@ fn restore_usage(chat: &mut Chat) {
     for id in chat.rooms.iter() {
         let tenant = chat.room_row(id).tenant;
         let usage = &mut chat.quotas;
-        usage.add_room(
-            tenant,
-            tables::room_name(&chat.forest, id),
-            tables::creator(&chat.forest, id).get(),
-            1,
-        );
+        usage.add_resident_room(&chat.forest, id, 1);
         chat.presence.in_room(id).for_each(|user| usage.add(Table::Present, tenant, user, 1));
     }
 }
@@ -245,7 +259,7 @@ fn room_of_row(chat: &Chat, id: RoomId) -> Result<RoomId, Malformed> {
 }
 
 fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
-    for (id, details) in Details::copies(&chat.forest) {
+    for (id, details) in Details::resident_copies(&chat.forest) {
         require(chat.rooms.has_slot(id) && (chat.has_rows() || details.flags < tables::HAS_MEMBER_ROWS))?;
         RoomKind::from_code(details.created_kind() & !tables::ENCRYPTED)?;
         require(chat.has_rows() || !(details.is_encrypted() || details.has_texts_on_disk()))?;
@@ -256,12 +270,14 @@ fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
         require(!details.has(tables::DELETED) || details.as_bytes() == Details::deleted(head).as_bytes())?;
         let slot = details.settings_slot();
         require(slot.is_none_or(|slot| slot < chat.forest.slots(SettingsRow::TABLE)))?;
-        require(slot.is_none_or(|slot| SettingsRow::copy_of(&chat.forest, slot).room.id() == id))?;
+        let resident = slot.filter(|slot| !chat.forest.is_evicted(SettingsRow::TABLE, *slot));
+        require(resident.is_none_or(|slot| SettingsRow::copy_of(&chat.forest, slot).room.id() == id))?;
         require(slot.is_some() || !details.has(tables::BY_BYTES))?;
     }
 
     if chat.forest.slots(GlobalRow::TABLE) > 0 {
-        for (id, row) in GlobalRow::all(&chat.forest) {
+        for id in GlobalRow::resident_slots(&chat.forest).map(RoomId) {
+            let Some(row) = GlobalRow::get(&chat.forest, id) else { continue };
             let head = chat.room_row(room_of_row(chat, id)?).head;
             require(chat.has_rows() && row.room != 0 && row.roles.is_valid() && row.wanted_cut <= head)?;
             let mut peers =
@@ -270,7 +286,7 @@ fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
         }
     }
 
-    for (id, origin) in Origin::copies(&chat.forest) {
+    for (id, origin) in Origin::resident_copies(&chat.forest) {
         room_of_row(chat, id)?;
         require(origin.name.is_valid() && !origin.name.bytes().contains(&0) && origin.creator.is_valid())?;
     }
@@ -278,7 +294,14 @@ fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
 }
 
 fn restore_settings(chat: &mut Chat) -> Result<(), Malformed> {
-    for (slot, row) in SettingsRow::copies(&chat.forest) {
+    // An evicted row is in use, and has no texts to move.
+    for slot in chat.forest.used_slots(SettingsRow::TABLE) {
+        if chat.forest.is_evicted(SettingsRow::TABLE, slot) {
+            require(chat.settings.take_at(slot))?;
+        }
+    }
+
+    for (slot, row) in SettingsRow::resident_copies(&chat.forest) {
         let id = room_of_row(chat, row.room.id())?;
         require(chat.details(id).settings_slot() == Some(slot))?;
         require(row.chunks.iter().all(|chunk| chunk.from.get() <= chat.room_row(id).head))?;

@@ -42,10 +42,6 @@ impl Chat {
         if !self.rules().packed_rooms || self.migrates() || self.unindexed_rooms() > 0 {
             return;
         }
-        // A client or a task repeats what has missed a row, and taking that back needs all rooms.
-        if self.missed_rows() > 0 {
-            return;
-        }
 
         let is_eager = self.forest.pages().packing().evicts_eagerly();
         self.forest.residency_mut().track_rooms(self.rooms.len().min(slots.end));

@@ -4,9 +4,11 @@
 //! Invariant: from release 4 on, a command or a task's step with a miss has no effect, on every replica alike (I68).
 
 use alloc::vec::Vec;
+use core::mem;
 
 use super::answer::refuse;
 use super::rows::{MISSED_ROW, Note, new_rows};
+use super::tables::Rooms;
 use super::{Chat, checkpoint};
 use crate::machine::PutAnswer;
 
@@ -49,6 +51,7 @@ impl Chat {
 
     /// Begins a command or a step that [`Self::undo_attempt`] can take back.
     pub(super) fn begin_attempt(&mut self, feed: &[u8]) {
+        self.dedup.forget_replaced_tags();
         if self.prefetched.refuses_misses {
             self.prefetched.misses_before = self.missed_rows();
             self.prefetched.feed_before = feed.len();
@@ -62,14 +65,42 @@ impl Chat {
         feed.truncate(self.prefetched.feed_before);
 
         // All state outside the forest is derived from it, as after a restart.
-        if self.forest.undo_changes() {
-            let evicted = self.forest.residency().evicted();
-            assert!(evicted == 0, "a command has missed a row while rooms are evicted; a restart refuses it");
+        if !self.forest.has_logged_slots() {
+            self.forest.undo_changes();
+        } else if self.evicted_rows() > 0 {
+            self.undo_with_evicted_rows();
+        } else {
+            self.forest.undo_changes();
             self.clear_indexes();
             checkpoint::reindex(self).expect("the tables were valid before the attempt");
         }
         self.defer_erasures();
         self.load_fence();
+    }
+
+    /// The attempt has changed no evicted row, so their share of the indexes stays. The other rows are counted out before
+    /// the undo, and counted in again after it.
+    fn undo_with_evicted_rows(&mut self) {
+        assert!(!self.migrates(), "rooms are evicted only after the legacy rows have left the users' quotas");
+
+        let mut rooms = mem::replace(&mut self.rooms, Rooms::new(&self.forest, self.seed));
+        let mut quotas = mem::take(&mut self.quotas);
+        let mut stored = mem::take(&mut self.stored);
+        let key_tags = self.dedup.former_tags();
+
+        for id in rooms.iter() {
+            quotas.add_resident_room(&self.forest, id, -1);
+        }
+        quotas.keep_only_rooms();
+        rooms.keep_only_evicted(&self.forest);
+        stored.remove_resident_rows(&self.forest);
+
+        self.forest.undo_changes();
+        self.clear_indexes();
+        self.rooms = rooms;
+        self.quotas = quotas;
+        self.stored = stored;
+        checkpoint::reindex_resident(self, &key_tags).expect("the tables were valid before the attempt");
     }
 
     /// Replaces the answer that begins at `start` with a refusal. An answer cannot shrink, so its items become zeros.

@@ -129,6 +129,7 @@ impl Chat {
         self.legacy.threads = Threads::new(&limits, seed);
         self.retention = Retention::new(&limits);
         self.quotas = QuotaUsage::new(limits.rooms);
+        self.stored = StoredBytes::default();
         self.clear_extended_indexes();
     }
 

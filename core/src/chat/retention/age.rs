@@ -111,6 +111,11 @@ impl Chat {
             return Ok(());
         }
 
+        self.retention.rooms += u32::from(!tables::policy(&self.forest, id).is_empty());
+        if self.forest.is_evicted(tables::RETENTION, id.0) {
+            return Ok(());
+        }
+
         let marks = tables::marks(&self.forest, id);
         let used = marks.iter().position(|mark| mark.until.get() == 0).unwrap_or(marks.len());
         let (used, free) = marks.split_at(used);
@@ -121,7 +126,6 @@ impl Chat {
         let are_there = used.iter().all(|mark| (1..=head).contains(&mark.from.get()));
         let are_free = free.iter().all(|mark| mark.from.get() == 0);
 
-        self.retention.rooms += u32::from(!tables::policy(&self.forest, id).is_empty());
         if descends && are_there && are_free { Ok(()) } else { Err(Malformed) }
     }
 }

@@ -68,7 +68,8 @@ impl Chat {
             BytesRow::at_mut(&mut self.forest, id).bytes = (entries * EARLIER_ENTRY).into();
         }
 
-        self.stored = StoredBytes::restore(&self.forest, self.rooms.len()).expect("the rows are new");
+        self.stored = StoredBytes::default();
+        self.stored.add_resident_rows(&self.forest, self.rooms.len()).expect("the rows are new");
     }
 
     /// Charges an entry's author for its record and for the rows that it causes.

@@ -124,10 +124,14 @@ pub(super) trait Row: FromBytes + IntoBytes + Immutable + KnownLayout + Sized + 
         row
     }
 
-    /// Copies of the rows in use, in slot order.
-    fn copies(forest: &Forest) -> impl Iterator<Item = (Self::Slot, Self)> {
-        let rows =
-            forest.used_slots(Self::TABLE).map(|slot| (slot.into(), Self::copy_of(forest, slot.into())));
+    /// The slots that may be in use and are not evicted, in ascending order.
+    fn resident_slots(forest: &Forest) -> impl Iterator<Item = u32> {
+        forest.used_slots(Self::TABLE).filter(|slot| !forest.is_evicted(Self::TABLE, *slot))
+    }
+
+    /// Copies of the rows in use that are not evicted, in slot order.
+    fn resident_copies(forest: &Forest) -> impl Iterator<Item = (Self::Slot, Self)> {
+        let rows = Self::resident_slots(forest).map(|slot| (slot.into(), Self::copy_of(forest, slot.into())));
         rows.filter(|(_, row)| !is_zero(row.as_bytes()))
     }
 

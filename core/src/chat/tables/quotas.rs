@@ -111,6 +111,27 @@ impl QuotaUsage {
         }
     }
 
+    /// Counts an existing room in or out, unless its origin is evicted.
+    pub(crate) fn add_resident_room(&mut self, forest: &Forest, id: RoomId, rooms: i32) {
+        if let Some(name) = super::resident_name(forest, id) {
+            self.add_room(super::room(forest, id).tenant, name, super::creator(forest, id).get(), rooms);
+        }
+    }
+
+    /// Forgets all counts but those of rooms. No member or annotation may be counted.
+    pub(crate) fn keep_only_rooms(&mut self) {
+        for (_, counts) in &mut self.tenants {
+            let all = core::mem::take(counts);
+            for table in [Table::Rooms, Table::DirectRooms] {
+                counts[table as usize] = all[table as usize];
+            }
+        }
+
+        self.tenants.retain(|(_, counts)| *counts != Counts::default());
+        self.present = UserSums::default();
+        self.threads.clear();
+    }
+
     /// The tenant that has the most rows in a table.
     pub(crate) fn heaviest(&self, table: Table) -> Option<TenantId> {
         self.tenants.iter().max_by_key(|(_, counts)| counts[table as usize]).map(|(tenant, _)| *tenant)

@@ -157,6 +157,24 @@ impl Rooms {
         self.len += 1;
     }
 
+    /// Prepares to restore all slots again. The rooms whose origin is evicted stay in the index.
+    pub(crate) fn keep_only_evicted(&mut self, forest: &Forest) {
+        let free = core::mem::take(&mut self.free);
+        for id in self.ids().filter(|id| !free.contains(&id.0)) {
+            if let Some(name) = resident_name(forest, id) {
+                self.index.remove(self.hash(room(forest, id).tenant, name.as_bytes()), id.0);
+            }
+        }
+
+        self.len = 0;
+        self.limit = forest.slots(ROOMS);
+    }
+
+    /// Restores the next slot, whose room [`Self::keep_only_evicted`] has left in the index.
+    pub(crate) fn restore_evicted(&mut self) {
+        self.len += 1;
+    }
+
     fn hash(&self, tenant: TenantId, name: &[u8]) -> u32 {
         Hash::new(self.seed).number(u64::from(tenant.0)).bytes(name).finish()
     }
@@ -242,7 +260,24 @@ pub(crate) fn room_name_bytes(forest: &Forest, id: RoomId) -> Option<&[u8]> {
     if forest.pages().packing().evicts_eagerly() && super::has_evicted_rows(forest, id) {
         super::require_room(forest, id);
     }
+    slot_name(forest, id)
+}
 
+/// Like [`room_name_bytes`], but it does not count as a use of the room.
+fn peek_name(forest: &Forest, id: RoomId) -> Option<&str> {
+    let name = if has_flag(forest, id, RENAMED) { origin_name(forest, id) } else { slot_name(forest, id) };
+    core::str::from_utf8(name?).ok()
+}
+
+/// A room's name, or `None` if its [`Origin`] is evicted. It does not count as a use of the room.
+pub(crate) fn resident_name(forest: &Forest, id: RoomId) -> Option<&str> {
+    let is_resident = !forest.is_evicted(Origin::TABLE, id.0);
+    is_resident.then(|| peek_name(forest, id).expect("names are checked where they come from"))
+}
+
+/// The name that [`put_room`] wrote.
+#[inline]
+fn slot_name(forest: &Forest, id: RoomId) -> Option<&[u8]> {
     let (_, name) = forest.slot(ROOMS, id.0).split_at(ROOM_HEAD);
     match name.first_chunk() {
         Some(end) if name.len() == ROOM - ROOM_HEAD => {
@@ -281,11 +316,11 @@ pub(crate) fn is_blank_behind_names(forest: &Forest, rooms: u32) -> bool {
 /// rooms must have been validated.
 pub(crate) fn checked_room(forest: &Forest, id: RoomId) -> Result<Option<(Room, &str)>, Malformed> {
     let Some(row) = Some(forest.slot(ROOMS, id.0)).filter(|row| !is_zero(row)) else { return Ok(None) };
-    let name = room_name_bytes(forest, id).ok_or(Malformed)?;
+    let name = peek_name(forest, id).ok_or(Malformed)?;
     if row.len() == ROOM_WITH_NAME && !details(forest, id).has(RENAMED) {
         require(is_zero(&row[ROOM_HEAD + 1 + name.len()..]))?;
     }
-    Ok(Some((room(forest, id), core::str::from_utf8(name).map_err(|_| Malformed)?)))
+    Ok(Some((room(forest, id), name)))
 }
 
 /// Prefetches what a publish reads: the room's row, the start of its name, its rules and its

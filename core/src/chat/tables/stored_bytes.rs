@@ -39,24 +39,37 @@ pub(crate) struct StoredBytes {
 }
 
 impl StoredBytes {
-    /// Sums the rows of a forest that has this many room slots in use.
-    pub(crate) fn restore(forest: &Forest, rooms: u32) -> Result<Self, Malformed> {
-        let mut sums = Self::default();
+    /// Counts in the rows that are not evicted. The forest has this many room slots in use.
+    pub(crate) fn add_resident_rows(&mut self, forest: &Forest, rooms: u32) -> Result<(), Malformed> {
         if forest.slots(BytesRow::TABLE) == 0 {
-            return Ok(sums);
+            return Ok(());
         }
 
-        sums.users = Some(UserSums::default());
-        for (id, row) in BytesRow::copies(forest) {
+        self.users.get_or_insert_default();
+        for (id, row) in BytesRow::resident_copies(forest) {
             let bytes = row.bytes.get();
             let named = row.authors.iter().fold(0, |sum, it| it.bytes.get().saturating_add(sum));
-            require(id.0 < rooms && named <= bytes && bytes <= u64::MAX / 2 - sums.total)?;
-            sums.add(room(forest, id).tenant, bytes.cast_signed());
+            require(id.0 < rooms && named <= bytes && bytes <= u64::MAX / 2 - self.total)?;
+            self.add(room(forest, id).tenant, bytes.cast_signed());
             for Author { tag, bytes } in row.authors {
-                sums.set(&mut Author { tag, bytes: U64::ZERO }, bytes.get());
+                self.set(&mut Author { tag, bytes: U64::ZERO }, bytes.get());
             }
         }
-        Ok(sums)
+        Ok(())
+    }
+
+    /// Counts out the rows that are not evicted.
+    pub(crate) fn remove_resident_rows(&mut self, forest: &Forest) {
+        if !self.are_counted() {
+            return;
+        }
+
+        for (id, row) in BytesRow::resident_copies(forest) {
+            self.add(room(forest, id).tenant, -row.bytes.get().cast_signed());
+            for mut author in row.authors {
+                self.set(&mut author, 0);
+            }
+        }
     }
 
     pub(crate) fn are_counted(&self) -> bool {

@@ -47,7 +47,10 @@ impl Disk {
     }
 
     pub(crate) fn open(&mut self, shape: ForestShape, checkpoint: Checkpoint) -> Forest {
-        let mut opening = Opening::new(shape, checkpoint);
+        self.load(Opening::new(shape, checkpoint))
+    }
+
+    pub(super) fn load(&mut self, mut opening: Opening) -> Forest {
         while let Some(reference) = opening.wanted().first().copied() {
             let payload = self.get(&reference).expect("what is referenced was written");
             opening.give(payload).expect("it is one of ours");

@@ -6,6 +6,7 @@ use super::*;
 use crate::chat::global::{self, ExportQuery};
 use crate::chat::ids::RoomId;
 use crate::chat::rows::Tag;
+use crate::store::forest::Opening;
 use crate::store::rows::{Bytes, Map, RowTable};
 use crate::types::RELEASE;
 use crate::wire::attachments::{AttachmentChange, AttachmentId, Garbage, REMOVE_OR_POSTPONE, Upload};
@@ -13,6 +14,7 @@ use crate::wire::chat::{ANSWER_HEAD, Erase, JSON};
 use crate::wire::global::{GlobalChange, PeerPosition, Region, RegionChange};
 use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
 use crate::wire::people::{Deletion, PersonChange};
+use crate::wire::retention::Retain;
 use crate::wire::rooms::{
     Change, Finding, Guard, KIND_EDIT, KIND_REACTION, KIND_ROOM, Marker, MemberList, Role, RoomKind,
     Settings, Subject, fingerprint,
@@ -23,6 +25,8 @@ pub(super) const ANN: Subject<'static> = Subject { tenant: TENANT, room: "r", us
 pub(super) const BOB: Subject<'static> = Subject { user: "bob", ..ANN };
 /// The user whose commands have a server token.
 pub(super) const ADMIN: Subject<'static> = Subject { user: "admin", ..ANN };
+/// The room that is evicted while [`Harness::probe`] causes a miss, if the shard has it.
+const IDLE: &str = "idle";
 const BAN: Change<'static> = Change::Member { user: "bob", role: Some(Role::Banned), mute_s: None };
 
 #[derive(Debug, PartialEq)]
@@ -34,12 +38,25 @@ struct Output {
 #[derive(PartialEq)]
 struct Snapshot {
     tables: Vec<u8>,
+    indexes: String,
     rest: String,
+}
+
+/// What is derived from rows that can be evicted.
+fn describe_indexes(chat: &Chat) -> String {
+    let find =
+        |id| chat.rooms.find(&chat.forest, chat.room_row(id).tenant, tables::room_name(&chat.forest, id));
+    let rooms: Vec<_> = chat.rooms.iter().map(find).collect();
+    let settings: Vec<_> = chat.settings.iter().collect();
+    let quotas = chat.quotas.trimmed();
+    let tags = chat.dedup.former_tags();
+    format!("{rooms:?} {settings:?} {quotas:?} {tags:?} {:?} {}", chat.stored, chat.retention.rooms)
 }
 
 fn snapshot(chat: &Chat) -> Snapshot {
     Snapshot {
         tables: chat.forest.pages().bytes().to_vec(),
+        indexes: describe_indexes(chat),
         rest: format!("{} {:?}", chat.forest.describe(), chat.occupancy()),
     }
 }
@@ -80,10 +97,30 @@ impl Harness {
 
     /// Another replica, which has restarted from the last checkpoint.
     pub(super) fn replica(&mut self) -> Self {
-        let forest = self.disk.open(self.chat.forest.shape().clone(), self.chat.forest.newest().unwrap());
+        let own = &self.chat.forest;
+        let opening =
+            Opening::with_packing(own.shape().clone(), own.newest().unwrap(), own.pages().packing());
+        let forest = self.disk.load(opening);
         let mut chat = Chat::with_seed(self.chat.formatted, &LAYOUT, self.op);
         chat.restore(forest).unwrap();
         Self { chat, disk: self.disk.clone(), op: self.op, feed: Vec::new() }
+    }
+
+    fn evict_idle_room(&mut self) {
+        let Some(id) = self.chat.rooms.find(&self.chat.forest, TENANT, IDLE) else { return };
+        self.chat.forest.residency_mut().track_rooms(self.chat.rooms.len());
+        tables::evict_room(&mut self.chat.forest, id, true);
+        assert_eq!(tables::resident_name(&self.chat.forest, id), None);
+    }
+
+    fn load_rooms(&mut self) {
+        let forest = &mut self.chat.forest;
+        forest.residency_mut().begin_trial();
+        for id in self.chat.rooms.ids() {
+            tables::require_room(forest, id);
+        }
+        forest.residency_mut().end_trial();
+        assert!(forest.load_absent_rows(&mut self.disk).is_ok());
     }
 
     /// Fetches with a cold cache, and returns the fetched rows.
@@ -139,7 +176,9 @@ impl Harness {
             other.chat.forest.rows.omit(key);
             let before = snapshot(&other.chat);
 
+            other.evict_idle_room();
             let mut output = other.apply(command);
+            other.load_rooms();
             if other.chat.missed_rows() > 0 {
                 assert_eq!(output.outcome.error, Some(ErrorCode::Overloaded), "without {key:?}");
                 assert_eq!(output.feed, [0_u8; 0], "without {key:?}");
@@ -509,20 +548,67 @@ fn a_retracted_answer_has_only_the_error() {
     assert_eq!(reader.rest(), [0; 5]);
 }
 
-#[test]
-fn a_replica_that_has_missed_a_row_evicts_no_room() {
-    let evicts = |misses: u64| {
-        let mut shard = Harness::new(Limits::tiny());
-        shard.chat = Chat::packed(Limits::tiny(), &LAYOUT);
-        shard.chat.set_release(RELEASE);
-        shard.open("r");
-        assert_eq!(shard.one(Command::Publish(message(key(0, 1), b"{}"))).error, None);
-        shard.flush();
+/// A shard whose room [`IDLE`] has an evictable name, rules, settings and bytes, and two keys of ann without a tag.
+fn shard_with_an_idle_room() -> Harness {
+    let mut shard = Harness::of_release(ROOMS_RELEASE);
+    shard.chat = Chat::packed(shard.chat.formatted, &LAYOUT);
+    shard.chat.set_release(ROOMS_RELEASE);
+    let admin = Subject { room: IDLE, ..ADMIN };
 
-        shard.chat.forest.rows.misses.add(misses);
-        shard.chat.evict_idle(0..u32::MAX);
-        shard.chat.evict_idle(0..u32::MAX);
-        shard.chat.evicted_rows() > 0
-    };
-    assert_eq!([0, 1].map(evicts), [true, false]);
+    // The second room of a slot has its name in its origin.
+    let epoch = shard.open(IDLE).epoch;
+    assert_eq!(shard.run_from_disk(&encode(Action::Delete(admin, epoch), None)).error, None);
+    assert_eq!(shard.open(IDLE).error, None);
+    for _ in 0..2 {
+        assert_eq!(shard.run_from_disk(&shard.sending(Subject { room: IDLE, ..ANN }, 0, None)).error, None);
+    }
+
+    shard.chat.set_release(RELEASE);
+    shard.flush();
+    shard.chat.start_counting();
+    let retain = Retain { tenant: TENANT, room: IDLE, user: ADMIN.user, messages: Some(100), age_s: None };
+    let update = Change::Update(Settings { retain_bytes: Some(1_000_000), ..Settings::default() });
+    for command in
+        [encode(Action::Plain(Command::Retain(retain)), None), shard.changing(admin, 0, update, None)]
+    {
+        assert_eq!(shard.run_from_disk(&command).error, None);
+    }
+    shard
+}
+
+#[test]
+fn a_miss_undoes_a_command_while_a_room_is_evicted() {
+    let mut shard = shard_with_an_idle_room();
+    let epoch = shard.create_team(RoomKind::Open, None);
+
+    // This replaces ann's second key of the idle room before it reads the census.
+    let add = Change::Member { user: "cy", role: None, mute_s: None };
+    shard.probe(&shard.changing(ANN, 0, add, None));
+
+    shard.probe(&encode(Action::Plain(Command::Enter { tenant: TENANT, room: "r", user: "bob" }), None));
+    shard.probe_messages(epoch, &mut |_| {});
+    shard.probe(&shard.changing(ANN, 0, BAN, None));
+    shard.probe(&encode(Action::Delete(ANN, epoch), None));
+    shard.create_team(RoomKind::Open, None);
+}
+
+#[test]
+fn a_removed_room_returns_to_the_indexes_while_another_is_evicted() {
+    let mut shard = shard_with_an_idle_room();
+    let epoch = shard.create_team(RoomKind::Open, None);
+    shard.flush();
+    let mut shard = shard.replica();
+    shard.fetch(&encode(Action::Delete(ANN, epoch), None));
+    let before = snapshot(&shard.chat);
+
+    shard.evict_idle_room();
+    shard.chat.begin_execution();
+    shard.chat.begin_attempt(&[]);
+    shard.chat.remove_room(RoomId(1), "r", &mut Vec::new());
+    shard.chat.undo_attempt(&mut Vec::new());
+    shard.chat.end_execution();
+    assert!(shard.chat.evicted_rows() > 0);
+
+    shard.load_rooms();
+    assert!(snapshot(&shard.chat) == before);
 }

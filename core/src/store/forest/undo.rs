@@ -79,12 +79,16 @@ impl Forest {
         self.undo.claims.clear();
     }
 
-    /// Takes back the recorded changes. Returns whether any was in a table. The caller then sets the holds and the deferred
-    /// erasures again, as it does after opening a forest.
+    /// Whether any recorded change is in a table.
+    pub(crate) fn has_logged_slots(&self) -> bool {
+        !self.undo.old_slots.is_empty()
+    }
+
+    /// Takes back the recorded changes. The caller then sets the holds and the deferred erasures again, as it does after
+    /// opening a forest.
     #[cold]
-    pub(crate) fn undo_changes(&mut self) -> bool {
+    pub(crate) fn undo_changes(&mut self) {
         assert!(self.undo.is_on, "the changes were recorded");
-        let has_slots = !self.undo.old_slots.is_empty();
 
         while let Some(change) = self.undo.changes.pop() {
             match change {
@@ -108,7 +112,6 @@ impl Forest {
         self.purge.waiting_since = self.undo.waiting_since;
         self.erasures.was_deferred = self.undo.was_deferred;
         self.expedited_until = self.undo.expedited_until;
-        has_slots
     }
 
     /// A slot of any table, for writing.

@@ -103,11 +103,19 @@ pub(crate) struct Evicted {
     pub(crate) used: KeyRow,
 }
 
+/// The tag of a key that has left its slot, and whose row was not [`NAMED`].
+struct ReplacedTag {
+    slot: u32,
+    tag: u32,
+}
+
 pub(crate) struct Dedup {
     /// Set by an insertion, for its caller to take.
     pub(crate) evicted: Option<Evicted>,
     /// One for each key, by the slot of its row.
     links: Vec<Links>,
+    /// Those of the current command. If it is taken back, the names of their rooms may be only on disk.
+    replaced_tags: Vec<ReplacedTag>,
     index: Index,
     authors: Vec<Author>,
     author_slots: Slots,
@@ -131,6 +139,7 @@ impl Dedup {
         Self {
             evicted: None,
             links: Vec::with_capacity(entries),
+            replaced_tags: Vec::with_capacity(1),
             index: Index::new(limits.keys),
             authors: Vec::with_capacity(entries),
             author_slots: Slots::new(limits.keys),
@@ -323,9 +332,28 @@ impl Dedup {
         });
 
         used.author.copy_from_slice(&author.to_le_bytes()[..3]);
-        *KeyRow::at_mut(forest, slot) = used;
+        let row = KeyRow::at_mut(forest, slot);
+        if slot < self.len() && used.has(NAMED) && !row.has(NAMED) {
+            self.replaced_tags.push(ReplacedTag { slot, tag: self.links[slot as usize].tag });
+        }
+
+        *row = used;
         self.attach(slot, &used, tag);
         self.prefetch_eviction(forest, author);
+    }
+
+    /// Begins a command.
+    pub(crate) fn forget_replaced_tags(&mut self) {
+        self.replaced_tags.clear();
+    }
+
+    /// The tags by slot. Where the key before the current command was not [`NAMED`], it is that key's tag.
+    pub(crate) fn former_tags(&self) -> Vec<u32> {
+        let mut tags: Vec<u32> = self.links.iter().map(|links| links.tag).collect();
+        for replaced in &self.replaced_tags {
+            tags[replaced.slot as usize] = replaced.tag;
+        }
+        tags
     }
 
     /// Clears the salt and digest of an erased message, because together they could confirm a guess of its
