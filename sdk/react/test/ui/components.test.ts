@@ -202,6 +202,16 @@ test("a phone mirrors its layout for right-to-left, and each text keeps its own 
   await button(page, "Rooms").waitFor();
 });
 
+test("on a phone, Enter begins a new line and the button sends", async (t) => {
+  await roomWith("ivo", "lines");
+  const page = await open(t, { user: "ivo" }, { hasTouch: true, isMobile: true });
+
+  await page.getByRole("textbox", { name: "Message lines" }).pressSequentially("one\ntwo");
+  await button(page, "Send").tap();
+
+  assert.equal(await message(page, "two").locator(".tc-text").textContent(), "one\ntwo");
+});
+
 test("the manual's example replaces texts and parts, and a variable changes a color", async (t) => {
   const post = await roomWith("jo", "branded");
   await post("", { body: { order: 7 } });

@@ -2,7 +2,7 @@
 import { type KeyboardEvent, type ReactElement, type ReactNode, useLayoutEffect, useRef } from "react";
 import { useTyping } from "../../hooks.js";
 import { Icon } from "../base/buttons.js";
-import { isForInputMethod } from "../base/dom.js";
+import { isForInputMethod, isTouchScreen } from "../base/dom.js";
 import { type Person, usePeople, useRoomName } from "../base/people.js";
 import { coverOf, EVERYONE, textOf } from "../base/text.js";
 import { useListing, useUi } from "../context.js";
@@ -94,7 +94,8 @@ function Box({ thread, label, setTyping }: { thread?: string; label: string; set
     const { key } = event;
     const last = key === "ArrowUp" && !text && draft.list?.messages.findLast((message) => message.seq && message.author === user && !coverOf(message, texts));
 
-    if (key === "Enter") submit();
+    // A phone's keyboard has no other key for a new line.
+    if (key === "Enter" && !isTouchScreen()) submit();
     else if (key === "Escape" && editing) stopEditing();
     else if (key === "Tab" && suggestions[0]) complete(suggestions[0]);
     else if (last) draft.set({ editing: { message: last, text: textOf(last) } });
@@ -116,7 +117,6 @@ function Box({ thread, label, setTyping }: { thread?: string; label: string; set
       <textarea
         ref={input}
         rows={1}
-        enterKeyHint="send"
         placeholder={label}
         aria-label={editing ? texts.editing : label}
         value={text}
