@@ -88,14 +88,14 @@ fn no_report_quotes_while_an_edge_of_an_earlier_version_may_run() {
 }
 
 #[test]
-fn quotes_need_a_directory_if_a_node_has_only_an_edge() {
+fn quotes_need_a_directory_if_other_edges_may_be_older() {
     let mut with_directory = shards::harness(&[1]);
     with_directory.pass(500);
     shards::finish_upgrade(&mut with_directory, &[1]);
 
     for (harness, quotes) in [(harness(), json!([null])), (with_directory, json!(["threat"]))] {
         let harness = &mut quoting(harness);
-        harness.edge(1).expect_separate_edges(true);
+        harness.edge(1).require_directory_for_quotes(true);
         report(harness, "open", "threat");
         assert_eq!(reported(harness, "quote"), quotes);
     }

@@ -66,8 +66,8 @@ pub(crate) struct Env {
     pub(crate) quoting_tenants: Vec<TenantId>,
     /// The tenants that have turned that off, and whose earlier reports may have quotes.
     pub(crate) formerly_quoting_tenants: Vec<TenantId>,
-    /// Some edge has no replica on its node, so a shard's release does not show its version.
-    pub(crate) has_separate_edges: bool,
+    /// Other edges may run an earlier version, which only a directory can rule out.
+    pub(crate) quotes_need_directory: bool,
     pub(crate) attachments: Option<Attachments>,
     /// The replicas on this edge's node, whose feeds need no network.
     pub(crate) local_replicas: Vec<Address>,
@@ -112,7 +112,7 @@ impl Env {
             global_policies: Vec::new(),
             quoting_tenants: Vec::new(),
             formerly_quoting_tenants: Vec::new(),
-            has_separate_edges: false,
+            quotes_need_directory: false,
             attachments: None,
             encoder: Encoder::new(config.cluster),
             config,

@@ -23,7 +23,7 @@ impl Call<'_> {
     /// An edge of an earlier version would erase a message, or delete its author, and leave the quote.
     fn quotes_reports(&self) -> bool {
         self.env.quoting_tenants.contains(&self.user.tenant)
-            && self.env.routing.map().map_or(!self.env.has_separate_edges, |map| map.is_upgraded)
+            && self.env.routing.map().map_or(!self.env.quotes_need_directory, |map| map.is_upgraded)
     }
 
     pub(super) fn report(&mut self, key: Option<Key>, seq: u64, reason: &str) -> Served {

@@ -102,10 +102,10 @@ impl Edge {
         self.env.formerly_quoting_tenants = tenants.into();
     }
 
-    /// Sets whether some edge has no replica on its node. Quotes then need a directory, which knows that edge's version.
+    /// Sets whether quotes need a directory, which knows the versions of all edges.
     #[doc(hidden)]
-    pub fn expect_separate_edges(&mut self, has_any: bool) {
-        self.env.has_separate_edges = has_any;
+    pub fn require_directory_for_quotes(&mut self, is_required: bool) {
+        self.env.quotes_need_directory = is_required;
     }
 
     /// Names the cluster and its peers. Without that, it can neither create global rooms nor exchange their entries.

@@ -31,7 +31,7 @@ pub struct EdgeOptions {
     pub(crate) reserved_profiles: Vec<TenantId>,
     pub(crate) quoting_tenants: Vec<TenantId>,
     pub(crate) formerly_quoting_tenants: Vec<TenantId>,
-    pub(crate) has_separate_edges: bool,
+    pub(crate) quotes_need_directory: bool,
     pub(crate) global_policies: Vec<GlobalPolicy>,
     /// The time over which a stopping edge disconnects its clients.
     pub drain: Duration,
@@ -82,7 +82,7 @@ impl EdgeOptions {
             reserved_profiles: Vec::new(),
             quoting_tenants: Vec::new(),
             formerly_quoting_tenants: Vec::new(),
-            has_separate_edges: false,
+            quotes_need_directory: false,
             global_policies: Vec::new(),
             drain: Duration::ZERO,
             loops: 1,
@@ -124,7 +124,7 @@ impl EdgeOptions {
         edge.reserve_profiles(&self.reserved_profiles);
         edge.quote_in_reports(&self.quoting_tenants);
         edge.expect_earlier_quotes(&self.formerly_quoting_tenants);
-        edge.expect_separate_edges(self.has_separate_edges);
+        edge.require_directory_for_quotes(self.quotes_need_directory);
         edge.restrict_global_rooms(&self.global_policies);
         edge.set_regions(self.regions.clone());
         edge.set_attachments(self.attachments.as_ref().map(|(settings, _)| settings.clone()));

@@ -218,6 +218,28 @@ def test_a_region_that_is_lost_during_the_upgrade_rejoins(tmp_path, monkeypatch,
         assert users.is_blocked("eve", "ada") and users.bodies("room")[-1] == "new"
 
 
+@pytest.mark.parametrize("old", [it for it in RELEASED if release_of(it) == FEATURES_RELEASE])
+def test_an_erase_that_would_leave_quotes_is_refused(tmp_path, monkeypatch, old):
+    for module in (servers, operated):
+        monkeypatch.setattr(module, "BINARY", old)
+    with operated.Site(tmp_path / "cluster", "a", flags=["--shards", 1]) as site:
+        node = site.start()["a"]
+        site.kill("a")
+        monkeypatch.setattr(servers, "BINARY", NEW)
+        site.spawn("a")
+        node.wait()
+
+        ada = Rest(node, node.mint("ada"))
+        ada("PUT", "/rooms/team")
+        erase = ["erase", "--yes", "--room=team", "--seq"]
+        site.ctl(*erase, ada.publish("team", "spam", "1"))
+
+        node.configure("[tenants.default]\nreport_quotes = true\n")
+        assert "reloaded" in node.reload()
+        assert "does not erase quotes" in site.ctl(*erase, ada.publish("team", "threat", "2"), code=1)
+        assert "threat" in str(ada("GET", "/rooms/team/messages?consistency=linearizable"))
+
+
 @pytest.mark.parametrize("old", [it for it in RELEASED if release_of(it) < FEATURES_RELEASE])
 def test_a_node_that_does_not_know_a_command_is_named_for_an_upgrade(tmp_path, monkeypatch, old):
     for module in (servers, operated):
