@@ -224,7 +224,8 @@ def test_an_erase_that_would_leave_quotes_is_refused(tmp_path, monkeypatch, old)
         monkeypatch.setattr(module, "BINARY", old)
     with operated.Site(tmp_path / "cluster", "a", flags=["--shards", 1]) as site:
         node = site.start()["a"]
-        site.kill("a")
+        node.process.kill()
+        node.process.wait()
         monkeypatch.setattr(servers, "BINARY", NEW)
         site.spawn("a")
         node.wait()
