@@ -44,7 +44,7 @@ pub(crate) fn handshake_body(call: &Call) -> Value {
 pub(crate) fn check_info(room: &Room, user: &str, result: &Value) -> Verdict {
     result.has("encrypted", room.is_encrypted.then_some(true))?;
     result.has("basis", room.is_encrypted.then(|| basis(room)))?;
-    let is_founder = room.entry(1).is_some_and(|it| !matches!(it.body["members"].text(user), "" | "banned"));
+    let is_founder = room.founders.contains(user);
     let first = room.entries.iter().find(|it| it.kind == MEMBER && it.body["user"] == user && !is_founder);
     result.has("first_joined", room.is_encrypted.then(|| first.and_then(|it| it.time).unwrap_or(0)))
 }

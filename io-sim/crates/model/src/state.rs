@@ -143,6 +143,8 @@ pub(crate) struct Room {
     pub(crate) is_encrypted: bool,
     /// Who opened or created it in its first round. It counts against one of them. The empty name is a backend's.
     pub(crate) creators: BTreeSet<String>,
+    /// The members at its creation. The first entry need not list them all.
+    pub(crate) founders: BTreeSet<String>,
     pub(crate) settings: Settings,
     pub(crate) regions: Option<Regions>,
     /// The peers that were attached at the last fork, or added during the wait, if the room was global then.

@@ -109,6 +109,7 @@ fn add(
     append(&mut room, call, (SETTINGS, 0, body), result);
     let standing = |role| Standing { role, marker: 1, ..Standing::default() };
     room.users = roles.into_iter().map(|(user, role)| (user.into(), standing(role))).collect();
+    room.founders = room.members().map(|(user, _)| user.to_owned()).collect();
     has_position(&room, result)?;
     state.rooms.insert(result.text("room").into(), Rc::new(room));
     Ok(())
