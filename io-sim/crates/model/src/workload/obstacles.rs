@@ -6,11 +6,8 @@
 use super::Workload;
 use crate::call::Call;
 
-/// The first release of the model's methods, and the first in which a room can gain regions.
+/// The first release of the model's methods.
 const MODEL_RELEASE: u32 = 3;
-const REGIONS_RELEASE: u32 = 4;
-/// The first release that lists reactions and removes files.
-const CONTENT_RELEASE: u32 = 4;
 
 /// What the driver sees in the shards.
 #[doc(hidden)]
@@ -32,14 +29,22 @@ impl Obstacles {
         match call.method {
             "changes" if self.lowest_release < MODEL_RELEASE => Some("call-before-upgrade"),
             "changes" if self.lacks_space => Some("changes-without-space"),
-            "reactions" | "attachment_remove" if self.lowest_release < CONTENT_RELEASE => {
-                Some("call-before-upgrade")
-            }
-            "room_update" if call.gives("regions") && self.lowest_release < REGIONS_RELEASE => {
-                Some("call-before-upgrade")
-            }
+            _ if self.lowest_release < 4 && needs_release_4(call) => Some("call-before-upgrade"),
             _ => None,
         }
+    }
+}
+
+/// The options of the feature `accounts` are not listed, because they are sent only after a login that has it.
+fn needs_release_4(call: &Call) -> bool {
+    match call.method {
+        "reactions" | "attachment_remove" => true,
+        "room_update" => call.gives("regions"),
+        "history" => call.is_set("around_unread") || call.members["replies"] == false,
+        "publish" => call.is_set("mention_room"),
+        "read" => call.gives("thread"),
+        "inbox_set" => call.gives("notify"),
+        _ => false,
     }
 }
 
