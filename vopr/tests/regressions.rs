@@ -123,6 +123,11 @@ fn a_survivor_that_has_finished_a_key_rotation_can_be_recovered() {
 }
 
 #[test]
+fn an_edge_that_starts_after_all_first_replicas_were_removed_finds_the_shard() {
+    assert_eq!(judge(&Recipe::of(&io_sim::Plan::LONG, 0)), None);
+}
+
+#[test]
 fn runs_with_a_shared_cache_budget_pass() {
     for seed in 0..8 {
         assert_eq!(judge_simulation(&Simulation::named("caches", seed).unwrap()), None, "seed {seed}");

@@ -12,6 +12,8 @@ pub(crate) struct LostDisks {
     /// The replicas that run on a reformatted or rolled-back disk, until their peers reject it.
     on_wrong_disk: BTreeSet<Place>,
     rolled_back: Option<Place>,
+    /// The membership operator has removed every replica that the shard began with.
+    pub(crate) are_founders_removed: bool,
 }
 
 impl LostDisks {

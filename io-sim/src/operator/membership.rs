@@ -65,6 +65,20 @@ impl World<'_> {
         }
     }
 
+    /// Notes when none of the first replicas is a member. An edge that starts later needs the others in its configuration.
+    pub(crate) fn watch_founders(&mut self, place: Place) {
+        if self.drawn.members.is_none() || self.has_agents() {
+            return;
+        }
+
+        let Some(replica) = self.replica(place) else { return };
+        let members = replica.members();
+        let founders = u16::from(self.drawn.shape.replicas);
+        if !members.is_unknown() && members.ids().all(|id| id.0 >= founders) {
+            self.lost.are_founders_removed = true;
+        }
+    }
+
     /// [`Self::members_of`] the first shard.
     pub(crate) fn newest_members(&self) -> Option<&Members> {
         self.members_of(SHARD)

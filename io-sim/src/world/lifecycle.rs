@@ -79,6 +79,9 @@ impl World<'_> {
     fn new_edge(&self, (place, number): (Place, usize), edge: EdgeId, seed: [u8; 32]) -> Edge {
         let mut config = edge_config(edge, &self.drawn);
         config.cluster = self.config.cluster;
+        if self.lost.are_founders_removed {
+            config.replicas = (0..self.replicas()).map(crate::operator::membership::id_of).collect();
+        }
         if self.has_agents() || (self.users.sockets.are_used() && self.users.views.is_none()) {
             admit_residents(&mut config);
         }

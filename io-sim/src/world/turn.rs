@@ -96,6 +96,7 @@ impl World<'_> {
         self.inspect_view_rooms(place);
         if has_changed {
             self.report_edge_limit(place);
+            self.watch_founders(place);
         }
         if has_changed && self.has_agents() {
             self.record_replica(place);
