@@ -83,6 +83,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_022_023_165, "an entry of a restored file is corrupted while its replica opens"),
         (180_022_023_670, "a blank block is misdirected"),
         (180_022_028_155, "a split leaves attachment rows, and its new shard is recovered empty"),
+        (180_026_001_470, "a timeline loads a mention of release 3 before the room has one of release 4"),
         (180_026_000_010, "a blocked user replies to a message in a timeline"),
         (180_026_001_405, "the first entry of an encrypted room omits a member whose role then changes"),
     ] {

@@ -423,11 +423,14 @@ impl World<'_> {
         }
     }
 
-    /// Tells the model which ops may be of release 3.
+    /// Tells the model and the applications which ops may be of release 3.
     pub(crate) fn report_release(&mut self, place: Place) {
-        let is_used = self.users.api.is_some() && self.shard_at(place) >= SHARD;
+        let is_used =
+            (self.users.api.is_some() || self.users.views.is_some()) && self.shard_at(place) >= SHARD;
         if is_used && let Some(view) = self.view_of(place).filter(|view| view.release == STRICT_RELEASE) {
-            self.api().workloads.iter_mut().for_each(|workload| workload.note_release_3(view.op));
+            let workloads = self.users.api.iter_mut().flat_map(|api| &mut api.workloads);
+            workloads.for_each(|workload| workload.note_release_3(view.op));
+            self.users.views.iter_mut().for_each(|views| views.note_release_3(view.op));
         }
     }
 

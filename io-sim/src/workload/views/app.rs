@@ -243,6 +243,9 @@ impl App {
         if self.compare(truth, &Firsts::new()).is_err() {
             turn.world.tally(Tally::Excused("inbox-keeps-expired"));
         }
+        if self.timelines.iter().any(|it| it.lacks_early_mentions(truth)) {
+            turn.world.tally(Tally::Excused("mention-before-release-4"));
+        }
 
         self.timelines.iter_mut().for_each(|it| has_acted |= it.require_expiry(truth));
         if has_acted {
@@ -304,6 +307,7 @@ impl Audit {
         let Some(truth) = self.reading.as_mut().and_then(ready) else { return };
         self.reading = None;
         self.read_at = Some(turn.now().after(READ_INTERVAL));
+        let truth = truth.map(|it| Truth { release_3_through: turn.scene.release_3_through, ..it });
         self.truth = truth.inspect_err(|error| self.obstacle = error.to_string()).ok();
 
         for (name, room) in self.truth.iter().flat_map(|truth| &truth.rooms) {

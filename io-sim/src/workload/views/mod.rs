@@ -167,6 +167,11 @@ impl Views {
         }
     }
 
+    /// Notes that a shard still ran release 3 when its log had this op.
+    pub(crate) fn note_release_3(&mut self, op: u64) {
+        self.scene.release_3_through = self.scene.release_3_through.max(op);
+    }
+
     fn wake(&mut self, world: &mut World<'_>, user: usize) {
         let app = self.apps.iter_mut().find(|app| app.device.user == user).expect("it was added");
         app.run(&mut Turn { world, scene: &mut self.scene, name: app.name });

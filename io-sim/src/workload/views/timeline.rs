@@ -387,6 +387,14 @@ impl TimelineScreen {
         verdict.map_err(|what| format!("{}: {what}", self.describe()))
     }
 
+    pub(super) fn lacks_early_mentions(&self, truth: &Truth) -> bool {
+        let Some(room) = truth.rooms.get(self.room).filter(|_| self.has_attention) else { return false };
+        let mut early = room.messages.iter().filter(|it| is_early_mention(it, truth));
+        early.any(|answered| {
+            self.committed().any(|it| it.seq == Some(number(&answered["seq"])) && !it.mentioned)
+        })
+    }
+
     fn lacks_thread(&self, room: &Room) -> bool {
         self.thread.is_some_and(|thread| {
             !room.messages.iter().any(|it| self.lists(it) || number(&it["seq"]) == thread)
@@ -412,7 +420,8 @@ impl TimelineScreen {
                 let answered = all[start + at];
                 let marks = json!([answered["mentioned"] == true, number(&answered["unread_replies"])]);
                 let name = format!("the mention and the unread replies of {}", message.id);
-                same(&name, &json!([message.mentioned, message.unread_replies]), &marks)?;
+                let mentioned = message.mentioned || is_early_mention(answered, truth);
+                same(&name, &json!([mentioned, message.unread_replies]), &marks)?;
             }
         }
 
@@ -422,6 +431,11 @@ impl TimelineScreen {
         }
         Ok(())
     }
+}
+
+/// Pages mark such a message only once its room has had a mention under release 4.
+fn is_early_mention(answered: &Value, truth: &Truth) -> bool {
+    answered["mentioned"] == true && (1..=truth.release_3_through).contains(&number(&answered["op"]))
 }
 
 fn some_anchor(turn: &mut Turn<'_, '_>, room: &str) -> Anchor {

@@ -20,6 +20,8 @@ pub(super) struct Truth {
     /// `None` without the feature `people`.
     pub(super) hidden: Option<Listing>,
     pub(super) blocked: BTreeSet<String>,
+    /// Messages up to this op may be from before release 4.
+    pub(super) release_3_through: u64,
 }
 
 #[derive(Default)]

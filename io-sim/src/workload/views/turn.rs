@@ -31,6 +31,8 @@ pub(super) struct Scene {
     pub(super) retried: BTreeSet<String>,
     /// The positions of the entries whose bodies a proxy has changed.
     pub(super) altered: BTreeSet<u64>,
+    /// No shard has executed a later op under release 3.
+    pub(super) release_3_through: u64,
     /// The room of most steps.
     favorite: &'static str,
     last_number: u32,
@@ -46,6 +48,7 @@ impl Scene {
             is_at_rest: false,
             retried: BTreeSet::new(),
             altered: BTreeSet::new(),
+            release_3_through: 0,
             last_number: 0,
         }
     }
