@@ -165,6 +165,10 @@ impl TimelineScreen {
                 store.expected.push(json!({"room": self.room, "seq": newest.seq, "known_epoch": epoch, "thread": self.thread}));
             }
         }
+
+        // A new view has its kept copy before the first render, and does not repeat a marker.
+        let current = self.view.current().messages.iter().filter_map(|it| it.seq).max();
+        self.marked = self.marked.max(current);
         drop(self.view.mark_read());
     }
 
