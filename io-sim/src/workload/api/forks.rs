@@ -292,8 +292,12 @@ impl World<'_> {
     }
 
     pub(crate) fn report_witness(&mut self, shard: ShardId, fork_op: u64, head: u64) {
+        let has_wrapped = head >= fork_op + u64::from(self.drawn.shape.wal_slots);
         for workload in self.users.api.iter_mut().flat_map(|api| &mut api.workloads) {
             workload.note_witness(shard.0.into(), fork_op, head);
+            if has_wrapped {
+                workload.note_wrapped_witness(shard.0.into());
+            }
         }
     }
 

@@ -24,8 +24,10 @@ pub(crate) struct Uncompared {
     changed_blocks: BTreeSet<(String, String)>,
     /// Those of them that the first shard has lost, and that may return.
     lost_blocks: BTreeSet<(String, String)>,
-    /// The users and ids of the devices whose removal was lost.
+    /// The users and ids of the devices whose removal was lost, or may seem so to the operator.
     devices: BTreeSet<(String, String)>,
+    /// Those of them that the lost history may never have had, so no removal is owed.
+    stray_devices: BTreeSet<(String, String)>,
     /// The number of the scene's last losses that they are from.
     losses: usize,
 }
@@ -94,6 +96,23 @@ impl Uncompared {
 }
 
 impl Auditor {
+    /// Puts in doubt the devices whose registration was in flight at a shard's recovery. Returns whether it has added any.
+    pub(crate) fn doubt_stray_devices(&mut self, shard: u64) -> bool {
+        let last = self.losses.iter().rfind(|it| it.fork.shard == shard && shard == self.shards.home(""));
+        let Some(loss) = last.filter(|it| it.fork.keeps_strays && !it.is_audited) else { return false };
+
+        let known = self.uncompared.devices.len();
+        for call in loss.unjudged.iter().filter(|it| it.method == "device_set") {
+            let user = call.user();
+            let id = call.text("device");
+            let is_new = call.number("version") == Some(1) && !has_device(&loss.kept().people, user, id);
+            if is_new && self.uncompared.devices.insert((user.into(), id.into())) {
+                self.uncompared.stray_devices.insert((user.into(), id.into()));
+            }
+        }
+        self.uncompared.devices.len() > known
+    }
+
     /// Takes from a linearizable `blocks` or `devices` what has been repaired, and checks that nothing owed is missing.
     pub(crate) fn learn_repairs(&mut self, call: &Call, result: &Value) -> Verdict {
         let home = self.shards.home("");
@@ -139,7 +158,8 @@ impl Auditor {
         let witnessed = self.home_loss().and_then(Loss::witnessed);
         for (user, id) in self.uncompared.devices.iter().filter(|(it, _)| it == item.text("user")) {
             let is_listed = json::items(&item["devices"]).iter().any(|it| it["device"] == **id);
-            let is_owed = witnessed.is_some_and(|state| !has_device(&state.people, user, id));
+            let is_stray = self.uncompared.stray_devices.contains(&(user.clone(), id.clone()));
+            let is_owed = !is_stray && witnessed.is_some_and(|state| !has_device(&state.people, user, id));
             require!(!is_listed || !is_owed, "the lost removal of device {id} of {user} was not repeated");
 
             if !is_listed {
@@ -148,6 +168,7 @@ impl Auditor {
         }
 
         self.uncompared.devices.retain(|(user, _)| user != item.text("user"));
+        self.uncompared.stray_devices.retain(|(user, _)| user != item.text("user"));
         Ok(())
     }
 

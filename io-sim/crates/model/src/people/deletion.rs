@@ -330,10 +330,13 @@ impl Deletion {
         for item in items {
             let Some(entry) = after.entry(item.number("seq")) else {
                 self.check_added(call.room(), item)?;
-                require!(
-                    self.added.insert((call.room().into(), item["body"].to_string())),
-                    "{item} is a repeat"
-                );
+                let added = match &mut self.across_fork {
+                    Some(across) if item["author"] == "operator" && item.number("kind") == ERASURE => {
+                        &mut across.repeated_erasures
+                    }
+                    _ => &mut self.added,
+                };
+                require!(added.insert((call.room().into(), item["body"].to_string())), "{item} is a repeat");
                 continue;
             };
             // Retention may have removed the user's message before it was found.

@@ -81,6 +81,9 @@ impl Workload {
                 && !self.setup.stateless.contains(&index)
         };
         if deletion.is_judged() && !self.clients.iter().enumerate().any(is_connected) {
+            if deletion.has_raced_operator() {
+                self.excuse("deletion-races-repeat");
+            }
             self.next_scene(now);
         } else if let Client { link: Link::Ready, attempt: attempt @ None, .. } = &mut self.clients[BACKEND] {
             let call = deletion.next_call(now).map(|call| Call { client: BACKEND, ..call.clone() });

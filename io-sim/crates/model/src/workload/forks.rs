@@ -74,6 +74,13 @@ impl Workload {
         self.deletion.iter_mut().for_each(|deletion| deletion.note_witness(shard, head));
     }
 
+    /// Reports that the log of the file that the operator has read no longer reaches back to the fork.
+    pub fn note_wrapped_witness(&mut self, shard: u64) {
+        if self.deletion.is_none() && self.auditor.doubt_stray_devices(shard) {
+            self.excuse("device-older-than-lost-log");
+        }
+    }
+
     /// Reports a command that the operator is about to send.
     pub fn begin_repeat(&mut self, repeat: Repeat) {
         let call = repeat.into_call(&self.auditor.losses);

@@ -24,6 +24,8 @@ pub(super) struct AcrossFork {
     /// The rooms that may have lost other writes, each with whether it may be immutable. The operator's repeats there have no
     /// known order with the deletion's entries, so only what is left of the user is judged.
     rewound: BTreeMap<String, bool>,
+    /// The room and the body of each erasure by the operator. The deletion may make the same one after the operator's plan.
+    pub(super) repeated_erasures: BTreeSet<(String, String)>,
 }
 
 /// The names of the rooms that are not the same in all these states.
@@ -98,6 +100,11 @@ impl Deletion {
 
     pub(crate) fn has_rewound_rooms(&self) -> bool {
         self.across_fork.as_ref().is_some_and(|it| !it.rewound.is_empty())
+    }
+
+    /// Whether both the deletion and the operator have erased some entry.
+    pub(crate) fn has_raced_operator(&self) -> bool {
+        self.across_fork.as_ref().is_some_and(|it| !it.repeated_erasures.is_disjoint(&self.added))
     }
 
     fn rewind_room(&mut self, name: &str, may_be_immutable: bool) {
