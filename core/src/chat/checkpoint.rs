@@ -34,7 +34,7 @@ pub(super) fn restore(chat: &mut Chat) -> Result<(), Malformed> {
 
 /// The part of [`restore`] that does not look at history, and so also works between checkpoints.
 pub(super) fn reindex(chat: &mut Chat) -> Result<(), Malformed> {
-    assert!(chat.evicted_rows() == 0, "empty indexes are filled from all rooms");
+    assert!(chat.forest.residency().evicted() == 0, "empty indexes are filled from all rooms");
     reindex_resident(chat, &[])
 }
 
@@ -154,7 +154,10 @@ fn restore_rooms(chat: &mut Chat) -> Result<(), Malformed> {
 
         require(if chat.is_extended() { is_room_id(name) } else { is_room_name(name) })?;
         // The search could meet an evicted name with the same hash.
-        require(chat.evicted_rows() > 0 || chat.rooms.find(&chat.forest, room.tenant, name).is_none())?;
+        require(
+            chat.forest.residency().evicted() > 0
+                || chat.rooms.find(&chat.forest, room.tenant, name).is_none(),
+        )?;
         chat.rooms.restore(Some((room.tenant, name)));
     }
 

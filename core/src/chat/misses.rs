@@ -67,7 +67,7 @@ impl Chat {
         // All state outside the forest is derived from it, as after a restart.
         if !self.forest.has_logged_slots() {
             self.forest.undo_changes();
-        } else if self.evicted_rows() > 0 {
+        } else if self.forest.residency().evicted() > 0 {
             self.undo_with_evicted_rows();
         } else {
             self.forest.undo_changes();
@@ -81,7 +81,8 @@ impl Chat {
     /// The attempt has changed no evicted row, so their share of the indexes stays. The other rows are counted out before
     /// the undo, and counted in again after it.
     fn undo_with_evicted_rows(&mut self) {
-        assert!(!self.migrates(), "rooms are evicted only after the legacy rows have left the users' quotas");
+        let legacy_rows = self.legacy.members.len() + self.legacy.annotations.len();
+        assert!(legacy_rows == 0, "rooms are evicted only after the legacy rows have left the users' quotas");
 
         let mut rooms = mem::replace(&mut self.rooms, Rooms::new(&self.forest, self.seed));
         let mut quotas = mem::take(&mut self.quotas);
