@@ -22,7 +22,9 @@ tigerchat() { "$SERVER_BINARY" "$@"; }
 """
 # These pages describe no feature of their own. A nightly test runs the commands of generated.md.
 WITHOUT_EXAMPLE = {"generated.md", "threat-model.md"}
-FEATURE_PAGES = sorted({path.name for path in PAGES.glob("*.md")} - WITHOUT_EXAMPLE)
+# These examples are screens, which print nothing. sdk/react/check type-checks them, and runs them in Chromium.
+IN_BROWSER = {"components.md"}
+FEATURE_PAGES = sorted({path.name for path in PAGES.glob("*.md")} - WITHOUT_EXAMPLE - IN_BROWSER)
 
 
 def run(command: list[str | Path], folder: Path, **variables: str) -> str:
