@@ -22,6 +22,7 @@ WRITES = [
     ("put", MEMBER, {"muted": 2**32 - 1}),
     ("patch", MESSAGE, {"body": "edited"}),
     ("put", MESSAGE + "/reactions/{emoji}", None),
+    ("get", f"{MESSAGE}/reactions", None),
     ("delete", MESSAGE + "/reactions/{emoji}", None),
     ("put", f"{ROOM}/read-marker", {"seq": "2"}),
     ("patch", "/inbox/{room}", {"silenced": True}),
@@ -44,7 +45,7 @@ def test_each_operation_answers_as_the_document_says(
     document = ada("GET", "/openapi.json")
 
     def check(client: Rest, verb: str, path: str, body: object = None, room: str = "team", **more: str) -> Any:
-        target = path.format(room=room, seq=2, user="bob", emoji="x", to="us", device="ab" * 16, **more)
+        target = path.format(room=room, user="bob", emoji="x", to="us", device="ab" * 16, **({"seq": "2"} | more))
         status, _, reply = client.request(verb.upper(), target, body)
         assert status < 300, reply
         operation = document["paths"]["/v1" + path.split("?")[0]][verb]
@@ -63,8 +64,11 @@ def test_each_operation_answers_as_the_document_says(
     check(ada, "get", f"{ROOM}/messages?thread=2")
     check(ada, "get", f"{ROOM}/receipt")
     attachment = check(ada, "post", f"{ROOM}/attachments", describe(b"file"))["attachment"]
-    check(ada, "post", f"{ROOM}/messages", {"body": "file", "attachments": [attachment]})
+    body = {"attachments": [{"id": attachment}]}
+    seq = check(ada, "post", f"{ROOM}/messages", {"body": body, "attachments": [attachment]})["seq"]
     check(ada, "get", ROOM + "/attachments/{attachment}", attachment=attachment)
+    check(ada, "post", f"{ROOM}/attachment-copies", {"from_room": "team", "attachment": attachment})
+    check(ada, "delete", MESSAGE + "/attachments/{attachment}", attachment=attachment, seq=seq)
     check(ada, "post", "/rooms", {"room": "secret", "encrypted": True})
     check(ada, "post", f"{ROOM}/handshakes", {"basis": "1", "data": "AAAA", "fence": True}, "secret")
     for path in [ROOM, f"{ROOM}/messages", "/inbox"]:
