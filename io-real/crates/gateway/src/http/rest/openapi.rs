@@ -131,6 +131,8 @@ impl Schemas {
                     | ("PublishRequest", "attachments")
                     | ("DeviceSetRequest", "key_packages")
                     | ("InboxRoom", "users")
+                    | ("ExportPage", "inbox" | "threads")
+                    | ("DeletionStatus", "rooms")
             );
             if !field.proto3_optional() && !is_omitted && (is_list || field.r#type() != Type::Message) {
                 required.push(field.name());
