@@ -103,8 +103,9 @@ impl Bug {
     }
 
     fn expects(&self, checker: &str) -> bool {
-        // A cluster run reports the common checkers with a prefix.
-        let names = [checker, checker.trim_start_matches("cluster-")];
+        // Cluster runs and encrypted runs report the common checkers with a prefix.
+        let names =
+            [checker, checker.trim_start_matches("cluster-"), checker.trim_start_matches("encrypted-")];
         self.expected.split(',').any(|expected| names.contains(&expected.trim()))
     }
 }
@@ -413,6 +414,7 @@ mod tests {
         let by = |checker: &str| is_as_expected(&bug, &Finding::Found { seed: 1, checker: checker.into() });
         assert!(by("liveness") && by("view_change"));
         assert!(by("cluster-liveness") && !by("cluster-view"));
+        assert!(by("encrypted-liveness"));
         assert!(!by("view") && !by("panic") && !is_as_expected(&bug, &Finding::Survived));
     }
 
