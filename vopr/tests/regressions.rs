@@ -52,6 +52,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (1_000, "a lost block is repeated without the name of its connected blocker"),
         (180_002_017_505, "half a frame of one probe arrives during the next"),
         (180_005_003_800, "a mirror's request for blocks is replayed"),
+        (25, "a timeline reads its window before the room's shard has its copy of a block"),
         (180_011_016_195, "a shard's first mirror falls behind before the others are placed"),
         (
             180_012_001_080,

@@ -150,7 +150,10 @@ impl Chat {
         if version.is_some() {
             // An edge that misses the event finds the version with the user's memberships.
             self.add_to_note(Note::Roles, 0);
+        }
 
+        // Pages leave out reactions by this shard's copy, which can change after a client has heard of the list's change.
+        if version.is_some() || self.rules().accounts {
             let label = blocker.name.is_empty().then(|| PersonEvent::blocker_label(blocker.id));
             let room = label.as_deref().unwrap_or_default();
             let news = News::Blocks(counts.version);
