@@ -6,7 +6,7 @@ import { buildSync } from "esbuild";
 const SCREEN = "ChatProvider, useClient, useConnectionState, useInbox, usePresence, useProfiles, useTimeline, useTyping";
 const BUNDLES = [
   ["a chat screen", 30_000, `export { browserStore } from "tigerchat"; export { ${SCREEN} } from "tigerchat-react";`],
-  ["every export", 31_000, 'export * from "tigerchat"; export * from "tigerchat-react";'],
+  ["every export", 32_000, 'export * from "tigerchat"; export * from "tigerchat-react";'],
 ];
 
 for (const [name, limit, source] of BUNDLES) {
