@@ -100,6 +100,22 @@ test("blocks that change during a listing are listed again", async (t) => {
   assert.deepEqual([...client.blockList.current.users], ["eve"]);
 });
 
+test("a timeline reads its reactions again when a shard's copy of the same blocks changes", async (t) => {
+  const { client, socket } = await connected(t, { features: [...PEOPLE.features, "accounts"] });
+  const timeline = watched(client.timeline("r"));
+  const reacted = { ...PAGE.messages[0], reactions: [{ emoji: "x", count: 1 }] };
+  await settle();
+  await socket.take("blocks").reply({ users: ["eve"] });
+  await socket.take("history").reply({ ...PAGE, messages: [reacted] });
+  await socket.take("subscribe").reply({ epoch: "1", next: "2" });
+  assert.equal(timeline.current.messages[0]?.reactions.length, 1);
+
+  await socket.frame({ push: { blocks_changed: {} } });
+  await socket.take("history").reply({ ...PAGE, from: "1", to: "1" });
+
+  assert.deepEqual(timeline.current.messages[0]?.reactions, []);
+});
+
 test("receipts keep the higher of a page's and a push's marker", async (t) => {
   const { client, socket } = await connected(t);
   const receipts = watched(new ReadReceipts(client, "r"));

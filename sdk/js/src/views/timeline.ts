@@ -197,6 +197,8 @@ export class Timeline extends View<TimelineValue> {
       client.on("waiting", (wait) => onOutbox({ type: "waiting", ...wait })),
       client.on("background", () => this.setBackground(this.#isBackground)),
       client.on("thread_read", ({ room, thread }) => room === this.room && this.#onThreadRead(thread)),
+      // The room's shard can get a block after the list has shown it.
+      client.on("blocks_changed", () => this.#recountReactions()),
       stopBlocks,
       client.recent.on("change", () => this.#restore()),
       () => {
@@ -335,6 +337,10 @@ export class Timeline extends View<TimelineValue> {
   #onBlocks(): void {
     if (!this.#state.setBlocked(this.client.blockList.current.users)) return;
     this.changed();
+    this.#recountReactions();
+  }
+
+  #recountReactions(): void {
     if (!this.#window || !this.client.features.includes("accounts")) return;
 
     this.#hasOldCounts = true;
