@@ -93,6 +93,7 @@ def test_redis_carries_signals_and_one_copy_of_each_event(serve, settings, tmp_p
             assert not any(PASSWORD in text for text in node_logs)
 
 
+@pytest.mark.slow
 def test_messages_and_signals_continue_while_redis_is_absent_or_hangs(serve, settings, tmp_path):
     def assert_message_crosses():
         seq = ada.call("publish", room="general", body=1)["publish"]["seq"]

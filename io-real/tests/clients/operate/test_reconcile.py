@@ -102,6 +102,7 @@ def test_the_other_shard_gives_blocks_deletions_and_retention_back(tmp_path, los
         assert error["code"] == 14008 and "rebuild your copy from `start`" in error["action"]
 
 
+@pytest.mark.slow
 def test_a_file_that_was_set_aside_shows_what_a_recovery_has_lost(tmp_path):
     with Fragile(tmp_path / "cluster") as site:
         users = Users(site.begin())

@@ -98,6 +98,7 @@ def test_a_cluster_without_any_data_is_recovered_from_a_backup(tmp_path, shards)
         site.expect("one", "two", "three")
 
 
+@pytest.mark.slow
 def test_a_shard_without_a_copy_restarts_empty_only_on_an_explicit_order(tmp_path):
     with Fragile(tmp_path / "cluster", shards=2) as site:
         site.begin().lose_shard(2, "abc")

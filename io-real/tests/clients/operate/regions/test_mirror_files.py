@@ -83,6 +83,7 @@ def test_a_promotion_right_after_a_switch_keeps_all_that_the_old_region_committe
     site.expect("one", "two", *LATER)
 
 
+@pytest.mark.slow
 def test_mirrors_that_are_ahead_of_a_recovery_are_set_aside_and_seeded_again(site: Regions) -> None:
     recover_main_from_an_old_backup(site)
     site.resume(WEST)
@@ -95,6 +96,7 @@ def test_mirrors_that_are_ahead_of_a_recovery_are_set_aside_and_seeded_again(sit
     site.expect("one", "two", "three")
 
 
+@pytest.mark.slow
 def test_a_region_is_not_removed_before_its_old_mirrors_are_read(site: Regions) -> None:
     recover_main_from_an_old_backup(site)
     site.resume(WEST)

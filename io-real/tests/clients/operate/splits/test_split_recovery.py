@@ -25,6 +25,7 @@ def assert_rooms_continue(site):
     assert not Backend(site)("changes", after="now").get("partial")
 
 
+@pytest.mark.slow
 def test_both_sides_of_a_split_come_from_an_older_backup(tmp_path):
     with Fragile(tmp_path / "cluster", shards=1) as site:
         publish_and_back_up(site.start(), tmp_path / "backup")
