@@ -67,6 +67,11 @@ impl Session {
     /// Adopts a newer membership.
     pub(crate) fn on_members(&mut self, members: &Members, now: Instant) {
         if members.number > self.members && !members.is_unknown() {
+            // The first list, or the map, can be from before a switch of regions. Pings to both regions find the newer one.
+            if self.members == 0 && members.ids().all(|id| self.mirrors.contains(&id)) {
+                self.mirrors = core::mem::take(&mut self.replicas);
+            }
+
             self.members = members.number;
             self.replicas = members.ids().collect();
             self.relay = self.relay.filter(|relay| self.replicas.contains(relay));
