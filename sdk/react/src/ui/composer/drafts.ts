@@ -44,7 +44,7 @@ export class Draft {
     return !this.value.text.trim() && this.value.uploads.length === 0 && !this.hasUnsavedEdit;
   }
 
-  /** Empties it for good: a send that fails later does not bring its text back. */
+  /** Empties it permanently: a send that fails later does not bring its text back. */
   end(): void {
     this.set({ text: "", uploads: [], editing: undefined });
     this.#hasEnded = true;
