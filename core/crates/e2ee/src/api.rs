@@ -43,6 +43,8 @@ pub enum Input {
     Changed(String, Option<u64>),
     /// A command with a unique id. It ends with [`Event::Done`], and may be repeated.
     Command(String, Command),
+    /// The answer to the [`Read`] with this id, in order.
+    Texts(u64, Vec<Text>),
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -92,10 +94,21 @@ pub struct Draft {
 #[non_exhaustive]
 pub struct Output {
     pub writes: Vec<Write>,
+    pub reads: Vec<Read>,
     pub calls: Vec<Call>,
     pub events: Vec<Event>,
     /// The latest time for the next poll.
     pub wake_at: u64,
+}
+
+/// A request for a room's stored texts in a range with both ends. The host answers with [`Input::Texts`] before its next poll.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Read {
+    pub id: u64,
+    pub room: String,
+    pub from: u64,
+    pub to: u64,
 }
 
 /// A command of the client protocol.

@@ -45,6 +45,12 @@ impl Calls {
         });
     }
 
+    /// An id that no call has.
+    pub(crate) fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
     /// A replica that is behind could hide a member or a device, or make the user seem removed.
     pub(crate) fn read(&mut self, lane: Lane, method: &'static str, mut params: Value) {
         params["consistency"] = "linearizable".into();

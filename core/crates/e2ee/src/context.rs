@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::api::{Event, Options, Output};
+use crate::api::{Event, Options, Output, Read};
 use crate::calls::Calls;
 use crate::crypto::{Crypto, Key};
 use crate::envelope::{digest, hex};
@@ -82,6 +82,14 @@ impl<C: Crypto> Context<C> {
             self.outcomes.take(&|_| true);
         }
         self.done(id, outcome);
+    }
+
+    /// Asks the host for stored texts, and returns the id of its answer.
+    #[allow(dead_code, reason = "its callers follow")]
+    pub(crate) fn read_texts(&mut self, room: &str, from: u64, to: u64) -> u64 {
+        let id = self.calls.next_id();
+        self.out.reads.push(Read { id, room: room.into(), from, to });
+        id
     }
 
     /// Whether a time has come. If not, the device is polled then.

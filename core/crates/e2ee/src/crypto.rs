@@ -68,6 +68,15 @@ pub trait Crypto {
     fn encrypt(&mut self, key: &Key, info: &[u8], plain: &[u8]) -> Option<Vec<u8>>;
     fn decrypt(&self, seed: &Key, info: &[u8], encrypted: &[u8]) -> Option<Vec<u8>>;
 
+    /// The suite's AEAD, behind a random nonce. The default uses HPKE, so it suits only devices that all use the default.
+    fn encrypt_symmetric(&mut self, key: &Key, associated: &[u8], plain: &[u8]) -> Option<Vec<u8>> {
+        self.encrypt(&self.encryption_key(key), associated, plain)
+    }
+
+    fn decrypt_symmetric(&self, key: &Key, associated: &[u8], encrypted: &[u8]) -> Option<Vec<u8>> {
+        self.decrypt(key, associated, encrypted)
+    }
+
     fn key_package(&mut self, seed: &Key, credential: &[u8]) -> KeyPackage;
     /// `None` unless the package is valid at all times.
     fn package_leaf(&self, package: &[u8]) -> Option<Leaf>;

@@ -11,6 +11,8 @@ mod api;
 mod archive;
 mod calls;
 mod context;
+#[doc(hidden)]
+pub mod copies;
 pub mod crypto;
 mod device;
 #[doc(hidden)]
@@ -22,7 +24,9 @@ mod json;
 mod room;
 mod storage;
 
-pub use self::api::{Call, Command, Draft, Event, Input, Options, Output, Reader, Text, Unreadable, Write};
+pub use self::api::{
+    Call, Command, Draft, Event, Input, Options, Output, Read, Reader, Text, Unreadable, Write,
+};
 pub use self::device::Device;
 pub use self::failure::{Cause, Failure};
 pub use self::storage::Records;

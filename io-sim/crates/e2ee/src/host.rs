@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use serde_json::{Value, json};
 use tigerchat_e2ee_core::crypto::Crypto;
-use tigerchat_e2ee_core::{Call, Cause, Command, Device, Input, Options, Output, Records, Text, Write};
+use tigerchat_e2ee_core::{Call, Cause, Command, Device, Input, Options, Output, Read, Records, Text, Write};
 
 use crate::absences::Absences;
 use crate::link::{Arrival, Link, Network, number};
@@ -192,6 +192,11 @@ impl<C: Crypto> Host<C> {
         } else if push["room_changed"].is_object() {
             self.inputs.push(Input::Changed(room(), push["room_changed"].get("head").map(number)));
         }
+    }
+
+    pub(crate) fn read(&mut self, read: &Read) {
+        let texts = self.store.texts.range(read.from..=read.to).map(|(_, it)| it.clone());
+        self.inputs.insert(0, Input::Texts(read.id, texts.filter(|it| it.room == read.room).collect()));
     }
 
     pub(crate) fn call(&mut self, network: &mut dyn Network, call: &Call) {

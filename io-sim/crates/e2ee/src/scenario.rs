@@ -274,6 +274,7 @@ impl<S: Suite> Scenario<S> {
             host.absences.on_current(&host.store);
         }
         self.ledger.on_position(host, &self.backend.room)?;
+        output.reads.iter().for_each(|read| host.read(read));
         for call in &output.calls {
             self.ledger.on_call(&self.suite, &self.hosts[at], call)?;
             self.hosts[at].call(network, call);

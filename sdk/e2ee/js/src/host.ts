@@ -69,11 +69,12 @@ export class Host {
     try {
       while (!signal.aborted) {
         const refusals = this.#inputs.splice(0).flatMap((input) => this.#handle(device, input));
-        const { writes, calls, events, wake_at } = JSON.parse(device.poll(Date.now())) as Output;
+        const { writes, reads, calls, events, wake_at } = JSON.parse(device.poll(Date.now())) as Output;
         // A draft leaves the outbox in the transaction that records its failure. A removed device clears the records too.
         writes.unshift(...failureWrites(events, this.#pending));
         if (writes.length > 0) await store.apply(writes).catch(storeFailed);
         for (const call of calls) void this.#call(call);
+        for (const { id, room, from, to } of reads) this.#inputs.unshift({ texts: [id, await store.texts(room, from, to).catch(storeFailed)] });
         if (refusals.length + events.length > 0) this.#onEvents([...refusals, ...events]);
         if (this.#inputs.length === 0 && !signal.aborted) await this.#sleep(wake_at - Date.now());
       }

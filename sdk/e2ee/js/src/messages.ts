@@ -37,6 +37,7 @@ export type Input =
   | "connected"
   | { reply: [id: number, outcome: Outcome] }
   | { entry: [room: string, entry: RoomEvent] }
+  | { texts: [id: number, texts: Text[]] }
   | { changed: [room: string, head: number | null] }
   | { command: [id: string, command: Command] };
 
@@ -77,6 +78,7 @@ export type Event = { [Type in keyof Events]: { type: Type } & Events[Type] }[ke
 
 export interface Output {
   writes: Write[];
+  reads: { id: number; room: string; from: number; to: number }[];
   calls: { id: number; method: string; params: object }[];
   events: Event[];
   wake_at: number;

@@ -74,7 +74,11 @@ impl Driver {
             let output = self.device.poll(now());
             self.store.apply(&output.writes)?;
             output.calls.into_iter().for_each(|call| self.call(call));
-            wake_at = output.wake_at;
+            wake_at = if output.reads.is_empty() { output.wake_at } else { 0 };
+            for read in output.reads {
+                let texts = self.store.texts(&read.room, read.from..=read.to)?;
+                self.device.handle(now(), Input::Texts(read.id, texts));
+            }
             for event in output.events {
                 match event {
                     Event::Done { id, outcome } if waiting.contains_key(&id) => {

@@ -100,6 +100,19 @@ impl Crypto for Mls {
         self.0.hpke_open(SUITE.hpke_config(), &encrypted, &self.hpke_pair(seed).private, info, &[]).ok()
     }
 
+    fn encrypt_symmetric(&mut self, key: &Key, associated: &[u8], plain: &[u8]) -> Option<Vec<u8>> {
+        let key = &key[..SUITE.aead_key_length()];
+        let nonce = &self.random()[..SUITE.aead_nonce_length()];
+        let encrypted = self.0.aead_encrypt(SUITE.aead_algorithm(), key, plain, nonce, associated).ok()?;
+        Some([nonce, &encrypted].concat())
+    }
+
+    fn decrypt_symmetric(&self, key: &Key, associated: &[u8], encrypted: &[u8]) -> Option<Vec<u8>> {
+        let key = &key[..SUITE.aead_key_length()];
+        let (nonce, encrypted) = encrypted.split_at_checked(SUITE.aead_nonce_length())?;
+        self.0.aead_decrypt(SUITE.aead_algorithm(), key, encrypted, nonce, associated).ok()
+    }
+
     fn key_package(&mut self, seed: &Key, credential: &[u8]) -> crypto::KeyPackage {
         let (provider, builder) = (
             Provider::default(),

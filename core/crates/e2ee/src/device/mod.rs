@@ -113,6 +113,7 @@ impl<C: Crypto> Device<C> {
                 self.rooms.values_mut().for_each(Room::on_connected);
             }
             (Input::Reply(id, outcome), _) => self.on_reply(id, outcome),
+            (Input::Texts(..), _) => {}
             (Input::Entry(room, entry), _) => self.with_room(&room, |room, cx| room.on_entry(cx, &entry)),
             (Input::Changed(room, None), _) if self.plain.remove(&room) => {}
             (Input::Changed(room, _), _) if self.plain.contains(&room) => {}
