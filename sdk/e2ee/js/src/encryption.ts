@@ -1,38 +1,20 @@
-import {
-  type Attachment, type Client, ClientError, type Committed, type HistoryOptions, type HistoryPage, type InboxOptions, Kind, type MemberChange, type Mentions,
-  type FailedEntry, type NewRoom, type Result, type SendOptions, type SubscribeOptions, type Subscription, type TimelineOptions, type U64, type U64Like,
+import type {
+  Attachment, Client, Committed, HistoryOptions, HistoryPage, InboxOptions, MemberChange, Mentions,
+  FailedEntry, NewRoom, Result, SendOptions, SubscribeOptions, Subscription, TimelineOptions, U64, U64Like,
 } from "tigerchat";
 import type { DownloadOptions, UploadOptions } from "tigerchat/attachments";
+import { exportTexts, importTexts } from "./archives.js";
+import { closed } from "./errors.js";
 import { toFailedEntry } from "./failures.js";
 import { downloadEncrypted, uploadEncrypted } from "./files.js";
 import { storeFailed } from "./host.js";
 import type { EncryptionEvents } from "./messages.js";
-import { type Approve, type Description, Port } from "./port.js";
-import { indexedDbStore } from "./stores/indexed-db.js";
+import type { Description, Port } from "./port.js";
 import type { Store, Text } from "./stores/store.js";
+import { decryptedSubscription } from "./subscription.js";
 import { Texts, toDraft } from "./texts.js";
 import { EncryptedInbox } from "./views/inbox.js";
 import { EncryptedTimeline } from "./views/timeline.js";
-
-/** The bytes that are converted to base64 at once. It is a multiple of 3. */
-const CHUNK = 24_576;
-
-/** A new device of a user who has others needs `recoveryKey`, `onLinkCode` or `newIdentity`. A device that has an identity ignores them. */
-export interface EncryptionOptions {
-  /** In a browser, the default is IndexedDB under the user's name. */
-  store?: Store;
-  recoveryKey?: string;
-  /** Receives the code for `linkDevice` on another device, for which `encryption` then waits. */
-  onLinkCode?: (code: string) => void;
-  /** Removes the user's other devices. Peers see a changed identity. */
-  newIdentity?: boolean;
-  /** Is asked before anything is encrypted for a room's new readers. Unless it gives `true`, the waiting messages fail. */
-  approve?: Approve;
-  /** Closes it, also while it waits to be linked. */
-  signal?: AbortSignal;
-  /** The URL of `tigerchat-e2ee/device.wasm`, for a bundler that does not find it. */
-  wasm?: URL | string;
-}
 
 export interface Device {
   device: string;
@@ -40,29 +22,6 @@ export interface Device {
   time: U64;
   /** The key that has certified it. A device without one gets no keys. */
   identity: string | null;
-}
-
-function closed(): ClientError {
-  return new ClientError("closed", "the encryption layer is closed");
-}
-
-/** Opens this device, and registers it if it is new. It runs until it or the client is closed. */
-export async function encryption(client: Client, options: EncryptionOptions = {}): Promise<Encryption> {
-  const { user } = await client.call("whoami", {}, { signal: options.signal });
-  const { store = indexedDbStore(user), recoveryKey, onLinkCode, newIdentity, approve, signal, wasm } = options;
-  const settings = { recovery_key: recoveryKey, link: Boolean(onLinkCode), new_identity: newIdentity, approval: Boolean(approve) };
-  const port = new Port({ client, store, wasm, options: settings }, approve);
-  port.listen((event) => event.type === "link_code" && onLinkCode?.(event.code));
-  port.signal.addEventListener("abort", client.on("state", (state) => state.status === "closed" && void port.close(state.error ?? closed())));
-  signal?.addEventListener("abort", () => void port.close(closed()), { signal: port.signal });
-  try {
-    const description = await port.run<Description>("describe");
-    await port.loadFailures();
-    return new Encryption(client, port, store, description);
-  } catch (error) {
-    await port.close(closed());
-    throw error;
-  }
 }
 
 /** A user's device. Its methods never send or show plain text, whatever the server says of a room. */
@@ -192,34 +151,8 @@ export class Encryption {
 
   /** Like `client.subscribe`, with decrypted bodies and without handshakes. It always receives reactions as entries. */
   async subscribe(room: string, options?: SubscribeOptions): Promise<Subscription> {
-    const port = this.#port;
-    const texts = this.#texts;
     const subscription = await this.#client.subscribe(room, { ...options, reactions: "entries" });
-    const stop = this.on("closed", () => subscription.close());
-    return {
-      room,
-      get position() {
-        return subscription.position;
-      },
-      close() {
-        stop();
-        subscription.close();
-      },
-      async *[Symbol.asyncIterator]() {
-        try {
-          for await (const update of subscription) {
-            if (update.type === "event") port.offer(room, update.event);
-            if (update.type !== "event") yield update;
-            else if (update.event.kind !== Kind.handshake) yield { ...update, event: (await texts.decrypt(room, [update.event]))[0]! };
-          }
-          port.signal.throwIfAborted();
-        } catch (error) {
-          if ((error as ClientError).reason !== "closed") throw error;
-        } finally {
-          stop();
-        }
-      },
-    };
+    return decryptedSubscription(this.#port, this.#texts, subscription);
   }
 
   timeline(room: string, options: TimelineOptions = {}): EncryptedTimeline {
@@ -252,16 +185,12 @@ export class Encryption {
   /** The texts of one room, of several or of all, encrypted under the recovery key. */
   async exportArchive(rooms: Iterable<string> = this.#port.pinned): Promise<Uint8Array> {
     const texts = await Promise.all((typeof rooms === "string" ? [rooms] : [...rooms]).map((room) => this.localHistory(room)));
-    const binary = atob(await this.#port.run({ export: texts.flat() }));
-    return new Uint8Array(binary.length).map((_, index) => binary.charCodeAt(index));
+    return exportTexts(this.#port, texts.flat());
   }
 
   /** Stores an archive's texts, but not those that are erased or expired by now. Resolves with their number. */
   async importArchive(archive: Uint8Array, recoveryKey?: string): Promise<number> {
-    if (!(archive instanceof Uint8Array)) throw new ClientError("invalid_argument", "an archive must be a Uint8Array");
-    let text = "";
-    for (let at = 0; at < archive.length; at += CHUNK) text += btoa(String.fromCharCode(...archive.subarray(at, at + CHUNK)));
-    return this.#port.run({ import: [text, recoveryKey ?? null] });
+    return importTexts(this.#port, archive, recoveryKey);
   }
 
   /** Releases the store. Pending messages stay in it, and their promises reject. */

@@ -16,6 +16,10 @@ export class EncryptionError extends TigerChatError {
   }
 }
 
+export function closed(): ClientError {
+  return new ClientError("closed", "the encryption layer is closed");
+}
+
 export function toError(failure: WireError): TigerChatError {
   if (failure.name === "cancelled") return new ClientError("cancelled", "the message was cancelled");
   return failure.code < FIRST_CODE ? new ServerError(failure) : new EncryptionError(failure);

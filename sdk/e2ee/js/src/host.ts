@@ -12,7 +12,7 @@ import type { Store } from "./stores/store.js";
 export interface HostSetup {
   client: Client;
   store: Store;
-  options: { recovery_key?: string; link: boolean; new_identity?: boolean; approval: boolean };
+  options: object;
   wasm?: URL | string;
 }
 

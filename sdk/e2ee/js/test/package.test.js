@@ -2,14 +2,15 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
-import { copyFileSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { copyFileSync, mkdtempSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { createRequire } from "node:module";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { before, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { buildSync } from "esbuild";
+import { buildSync, transformSync } from "esbuild";
 import { chromium } from "playwright-core";
+import { startDev } from "../../../js/test/dev-server.js";
 import { bodies, folder, names, pair, server } from "./support.js";
 
 const FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"];
@@ -32,17 +33,25 @@ test("the README's example runs, and runs again", () => {
   for (const round of ["first", "second"]) assert.equal(run(process.execPath, "chat.mjs"), "{ text: 'hi' }", round);
 });
 
-test("the manual's example is strict TypeScript, and prints what its page shows", () => {
-  const page = readFileSync(sdk("../docs/clients/encryption.md"), "utf8");
-  const [, example, output] = /```ts\n(.*?)```\n\n```text\n(.*?)\n```/s.exec(page);
+test("the manual's examples are strict TypeScript, and print what their pages show", async (t) => {
+  const subpages = readdirSync(sdk("../docs/clients/encryption")).map((name) => `../docs/clients/encryption/${name}`);
+  const sources = [];
+  for (const page of ["../docs/clients/encryption.md", ...subpages]) {
+    const [, example, output] = /```ts\n(.*?)```\n\n```text\n(.*?)\n```/s.exec(readFileSync(sdk(page), "utf8"));
+    const cwd = mkdtempSync(join(folder, basename(page)));
+    sources.push(join(cwd, "example.mts"));
+    writeFileSync(sources.at(-1), example);
 
-  writeFileSync(join(folder, "manual.mts"), example);
+    await t.test(basename(page), async (t) => {
+      const fresh = await startDev();
+      t.after(() => fresh.stop());
+      writeFileSync(join(cwd, "example.mjs"), transformSync(example.replaceAll("http://localhost:7878", fresh.url), { loader: "ts" }).code);
+      assert.equal(execFileSync(process.execPath, ["example.mjs"], { cwd, encoding: "utf8", timeout: 120_000 }).trim(), output);
+    });
+  }
+
   const flags = ["--strict", "--noEmit", "--skipLibCheck", "--module", "nodenext", "--types", "node", "--typeRoots", sdk("e2ee/js/node_modules/@types")];
-  execFileSync(sdk("e2ee/js/node_modules/.bin/tsc"), [...flags, "manual.mts"], { cwd: folder, stdio: "inherit" });
-
-  // The README's example has the same users and stores, so these are the same devices.
-  writeFileSync(join(folder, "manual.mjs"), example.replaceAll("http://localhost:7878", server.url));
-  assert.equal(run(process.execPath, "manual.mjs"), output);
+  execFileSync(sdk("e2ee/js/node_modules/.bin/tsc"), [...flags, ...sources], { cwd: folder, stdio: "inherit" });
 });
 
 test("the hooks show an encrypted room, and send nothing before there is a device", async (t) => {

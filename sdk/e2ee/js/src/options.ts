@@ -1,0 +1,29 @@
+import type { Approve } from "./port.js";
+import type { Store } from "./stores/store.js";
+
+/** A new device of a user who has others needs `recoveryKey`, `onLinkCode` or `newIdentity`. A device that has an identity ignores them. */
+export interface EncryptionOptions {
+  /** In a browser, the default is IndexedDB under the user's name. */
+  store?: Store;
+  recoveryKey?: string;
+  /** Receives the code for `linkDevice` on another device, for which `encryption` then waits. */
+  onLinkCode?: (code: string) => void;
+  /** Removes the user's other devices. Peers see a changed identity. */
+  newIdentity?: boolean;
+  /** Is asked before anything is encrypted for a room's new readers. Unless it gives `true`, the waiting messages fail. */
+  approve?: Approve;
+  /** Closes it, also while it waits to be linked. */
+  signal?: AbortSignal;
+  /** The URL of `tigerchat-e2ee/device.wasm`, for a bundler that does not find it. */
+  wasm?: URL | string;
+}
+
+/** The options in the form that the WebAssembly device takes. */
+export function deviceOptions(options: EncryptionOptions): object {
+  return {
+    recovery_key: options.recoveryKey,
+    link: Boolean(options.onLinkCode),
+    new_identity: options.newIdentity,
+    approval: Boolean(options.approve),
+  };
+}
