@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::failure::Failure;
+use crate::trust::Authorship;
 
 /// A new device of a user who has others needs `recovery_key`, `link` or `new_identity`.
 #[derive(Clone, Default, Deserialize)]
@@ -61,6 +62,16 @@ pub enum Command {
     Sync(String, Option<(u64, String)>),
     /// Answers the [`Event::Approval`] of a room.
     Approve(String, Vec<Reader>, bool),
+    /// Gives each known [`Identity`](crate::Identity) of a user, or else the pending identities of all users.
+    Identities(Option<String>),
+    /// Confirms or rejects an identity of a user.
+    Decide {
+        user: String,
+        identity: String,
+        is_confirmed: bool,
+    },
+    /// Gives the present value of [`Text::approved`] for each of these stored texts.
+    Verify(Vec<Authorship>),
     /// Gives a user's `devices`, and the `safety_number`.
     Devices(String),
     /// Admits the device that shows this code.
@@ -168,6 +179,13 @@ pub struct Text {
     /// JSON, unless it is unreadable.
     pub body: Option<String>,
     pub unreadable: Option<Unreadable>,
+    /// The author's identity key that has signed it. `None` if it is unreadable or forwarded, or the first release stored it.
+    pub identity: Option<String>,
+    /// Whether `identity` is approved. The store has the value at the text's arrival, which [`Command::Verify`] updates.
+    #[serde(default)]
+    pub approved: bool,
+    /// The user whose device has supplied it without the author's signature.
+    pub forwarded_by: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -223,6 +241,10 @@ pub enum Event {
         reader: Reader,
     },
     IdentityChanged {
+        user: String,
+    },
+    /// One of the user's identities has become pending, or the application has decided about one.
+    TrustChanged {
         user: String,
     },
     Approval {

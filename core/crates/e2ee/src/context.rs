@@ -6,11 +6,11 @@ use serde_json::Value;
 use crate::api::{Event, Options, Output, Read};
 use crate::calls::Calls;
 use crate::crypto::{Crypto, Key};
-use crate::envelope::{digest, hex};
 use crate::failure::Failure;
 use crate::identity::Credential;
 use crate::json::Members as _;
 use crate::storage::{Stored, Table};
+use crate::trust::Pin;
 
 /// The version of the store's records.
 pub(crate) const FORMAT: u32 = 1;
@@ -37,13 +37,6 @@ pub(crate) struct PrivatePackage {
     pub(crate) is_last_resort: bool,
     /// The rotation in which it was made.
     pub(crate) rotation: u64,
-}
-
-/// A user's identity keys as last seen, in order.
-#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Pin {
-    pub(crate) identities: Vec<String>,
-    pub(crate) has_changed: bool,
 }
 
 pub(crate) struct Context<C> {
@@ -121,31 +114,6 @@ impl<C: Crypto> Context<C> {
             Credential::parse(&bytes).filter(|it| it.user == user && it.device() == listed.text("device"))?;
         (!self.revoked.contains_key(&it.subject()) && (known(&bytes) || it.is_valid(&self.crypto)))
             .then_some(bytes)
-    }
-
-    pub(crate) fn pinned(&self, user: &str) -> Pin {
-        self.pins.get(&hex(&digest(user.as_bytes()))).cloned().unwrap_or_default()
-    }
-
-    /// Pins the identities of some of a user's credentials, or replaces the pins if these are all of them.
-    pub(crate) fn pin(&mut self, user: &str, credentials: &[Vec<u8>], are_all: bool) {
-        let old = self.pinned(user);
-        let mut identities = if are_all { Vec::new() } else { old.identities.clone() };
-        for identity in credentials.iter().filter_map(|it| Credential::parse(it)).map(|it| hex(it.identity)) {
-            if let Err(at) = identities.binary_search(&identity) {
-                identities.insert(at, identity);
-            }
-        }
-        let changes = !old.identities.is_empty() && identities.iter().any(|it| !old.identities.contains(it));
-        if changes {
-            self.emit(Event::IdentityChanged { user: user.into() });
-        }
-        if !identities.is_empty() && identities != old.identities {
-            self.pins.insert(
-                hex(&digest(user.as_bytes())),
-                Pin { identities, has_changed: old.has_changed || changes },
-            );
-        }
     }
 
     pub(crate) fn save(&mut self) {

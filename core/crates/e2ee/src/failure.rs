@@ -59,6 +59,7 @@ causes! {
     ServerTooOld = 20014, "server_too_old", "the server lacks the feature `encryption`";
     CryptoFailed = 20015, "crypto_failed", "the MLS library has refused to create a group";
     ArgumentInvalid = 20016, "argument_invalid", "an argument or an option has the wrong type";
+    IdentityUnknown = 20040, "identity_unknown", "this device has not seen that identity of the user, or it is the device's own";
 }
 
 impl Failure {

@@ -23,6 +23,7 @@ pub mod identity;
 mod json;
 mod room;
 mod storage;
+mod trust;
 
 pub use self::api::{
     Call, Command, Draft, Event, Input, Options, Output, Read, Reader, Text, Unreadable, Write,
@@ -30,6 +31,7 @@ pub use self::api::{
 pub use self::device::Device;
 pub use self::failure::{Cause, Failure};
 pub use self::storage::Records;
+pub use self::trust::{Authorship, Identity, Trust};
 
 /// Maximum bytes of a body's JSON.
 pub const BODY_MAX: usize = 11 * 1024;

@@ -52,6 +52,15 @@ impl<C: Crypto> Device<C> {
                 cx.done(id, Ok(Value::Null));
                 self.with_room(&room, |room, cx| room.on_approval(cx, &readers, is_approved));
             }
+            Command::Identities(user) => cx.done(id, Ok(json!(cx.identities(user.as_deref())))),
+            Command::Decide { user, identity, is_confirmed } => {
+                let outcome = cx.decide(&user, &identity, is_confirmed);
+                self.rooms.values_mut().for_each(|room| room.on_trust_changed(cx, &user));
+                cx.done_once(id, outcome);
+            }
+            Command::Verify(texts) => {
+                cx.done(id, Ok(texts.iter().map(|it| cx.is_text_approved(it)).collect()))
+            }
             Command::Devices(other) => {
                 cx.calls.read(Lane::Command(id), "devices", json!({"users": [other, cx.keys.user]}));
             }

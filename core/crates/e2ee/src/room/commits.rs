@@ -69,6 +69,13 @@ impl<C: Crypto> Room<C> {
         }
     }
 
+    /// A clock that was ahead at the last commit must not postpone the next update.
+    pub(super) fn limit_update_time(&mut self, now: u64) {
+        if self.state.update_at > now + UPDATE_EVERY {
+            self.state.update_at = now + UPDATE_EVERY;
+        }
+    }
+
     fn on_join(&mut self, cx: &mut Context<C>, author: &str, device: &str) -> bool {
         let is_own = (author, device) == (&cx.keys.user, &cx.keys.device);
         if is_own {

@@ -9,9 +9,22 @@ use crate::BODY_MAX;
 use crate::api::{Text, Unreadable, Write};
 use crate::context::Context;
 use crate::crypto::{Crypto, Group as _, Rejection, Signed};
-use crate::envelope::{EDIT, ERASURE, HANDSHAKE, MEMBER, MESSAGE, binding};
+use crate::envelope::{EDIT, ERASURE, HANDSHAKE, MEMBER, MESSAGE, binding, hex};
 use crate::identity::Credential;
 use crate::json::Members as _;
+
+/// A body with the identity key that has signed it.
+struct Content {
+    body: String,
+    identity: Option<String>,
+}
+
+impl Content {
+    fn of(signed: Signed<Vec<u8>>) -> Option<Self> {
+        let body = String::from_utf8(signed.content).ok().filter(|it| is_body(it))?;
+        Some(Self { body, identity: Credential::parse(&signed.sender).map(|it| hex(it.identity)) })
+    }
+}
 
 pub(super) fn is_body(text: &str) -> bool {
     text.len() <= BODY_MAX && serde_json::from_str::<Value>(text).is_ok()
@@ -73,27 +86,44 @@ impl<C: Crypto> Room<C> {
             }
             return;
         }
-        let body = own.map_or_else(|| self.decrypt(cx, entry), Ok);
-        if body != Err(Unreadable::BeforeJoin) {
-            let (seq, parent, unreadable) =
-                (entry.number("seq"), entry.number("parent"), body.as_ref().err().copied());
-            let message = if entry["kind"] == EDIT { parent } else { seq };
-            let (room, author, time) =
-                (self.name.clone(), entry.text("author").into(), entry.text("time").into());
-            cx.out.writes.push(Write::Text {
-                text: Text { room, seq, message, parent, author, time, body: body.ok(), unreadable },
-            });
+
+        let content = match own {
+            Some(body) => Ok(Content { body, identity: cx.own_identity() }),
+            None => self.decrypt(cx, entry),
+        };
+        let unreadable = content.as_ref().err().copied();
+        if unreadable == Some(Unreadable::BeforeJoin) {
+            return;
         }
+
+        let seq = entry.number("seq");
+        let parent = entry.number("parent");
+        let author = entry.text("author");
+        let identity = content.as_ref().ok().and_then(|it| it.identity.clone());
+        let text = Text {
+            room: self.name.clone(),
+            seq,
+            message: if entry["kind"] == EDIT { parent } else { seq },
+            parent,
+            author: author.into(),
+            time: entry.text("time").into(),
+            body: content.ok().map(|it| it.body),
+            unreadable,
+            approved: identity.as_ref().is_some_and(|it| cx.is_approved(author, it)),
+            identity,
+            forwarded_by: None,
+        };
+        cx.out.writes.push(Write::Text { text });
     }
 
-    fn decrypt(&mut self, cx: &mut Context<C>, entry: &Value) -> Result<String, Unreadable> {
+    fn decrypt(&mut self, cx: &mut Context<C>, entry: &Value) -> Result<Content, Unreadable> {
         let message = entry["body"].bytes("mls");
         if message.is_empty() || (self.is_current() && entry["body"].number("basis") != self.state.basis) {
             return Err(Unreadable::Invalid);
         }
         match (self.group(&mut cx.crypto).map(|it| it.decrypt(&message)), self.state.standing) {
             (Some(Ok(signed)), _) if is_bound(&signed, entry) => {
-                String::from_utf8(signed.content).ok().filter(|it| is_body(it)).ok_or(Unreadable::Invalid)
+                Content::of(signed).ok_or(Unreadable::Invalid)
             }
             (Some(Err(Rejection::NotForUs)), _) if entry["author"] == *cx.keys.user => {
                 self.state.allowance = 0;

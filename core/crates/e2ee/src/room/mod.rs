@@ -144,6 +144,7 @@ impl<C: Crypto> Room<C> {
     }
 
     pub(crate) fn poll(&mut self, cx: &mut Context<C>) {
+        self.limit_update_time(cx.now);
         self.poll_writing(cx);
         self.poll_reading(cx);
     }

@@ -174,6 +174,7 @@ impl<C: Crypto> Room<C> {
             return Ok(());
         }
         let readers = self.note_readers(cx, &add);
+        Self::refuse_rejected(cx, &readers)?;
         if cx.options.approval && !readers.is_empty() {
             self.awaits_approval = true;
             cx.emit(Event::Approval { room: self.name.clone(), readers });
