@@ -8,6 +8,8 @@
 mod absences;
 mod actions;
 mod backend;
+#[doc(hidden)]
+pub mod bed;
 mod checkers;
 mod host;
 mod hostile;

@@ -1,5 +1,6 @@
 //! Tests with real cryptography. `TIGERCHAT` names the server's binary.
 
+mod bed;
 mod client;
 mod files;
 mod golden;

@@ -4,24 +4,13 @@ use std::collections::VecDeque;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use tigerchat_e2ee::Mls;
-use tigerchat_e2ee_scenarios::{Network, Scenario, Suite};
+use tigerchat_e2ee_scenarios::{Network, Scenario};
 use tungstenite::{Message, WebSocket};
 
+use crate::bed::OpenMls;
 use crate::server::Server;
 
 const TICK_MS: usize = 4;
-
-struct OpenMls;
-
-impl Suite for OpenMls {
-    type Crypto = Mls;
-    const PART_BYTES: usize = 2_000;
-
-    fn crypto(&self) -> Mls {
-        Mls::default()
-    }
-}
 
 /// A command is answered within its tick, so the scenario's time does not depend on the machine's speed.
 struct Sockets<'a> {
