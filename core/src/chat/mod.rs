@@ -79,7 +79,7 @@ pub(crate) use self::global::AwaitedPeer;
 pub use self::inspect::{RoomView, Usage};
 pub use self::keys::KEY_AHEAD_MS;
 pub(crate) use self::names::{
-    StoredName, check_path_segment, direct_id, explain_user_name, is_long_name, matches_pattern,
+    StoredName, check_path_segment, direct_id, explain_user_name, is_long_name, is_vault, matches_pattern,
 };
 pub use self::names::{
     check_new_user_name, direct_room_id, is_new_user_name, is_room_id, is_room_name, is_user_name,

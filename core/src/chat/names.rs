@@ -6,7 +6,7 @@ pub use tigerchat_protocol::names::{
     check_new_user_name, direct_room_id, is_new_user_name, is_room_id, is_room_name, is_user_name,
 };
 pub(crate) use tigerchat_protocol::names::{
-    check_path_segment, direct_id, explain_user_name, matches_pattern,
+    check_path_segment, direct_id, explain_user_name, is_vault, matches_pattern,
 };
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 

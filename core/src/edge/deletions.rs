@@ -16,6 +16,7 @@ use super::env::Env;
 use super::fanout::Rooms;
 use super::shards::Shards;
 use super::upstream::{Answer, NOBODY, NewRead, Purpose, Question, Waiter, Waiting};
+use crate::chat::is_vault;
 use crate::errors::ErrorCode;
 use crate::types::{Instant, ShardId, TenantId};
 use crate::wire::chat::{Erase, JSON, Key, MessageEvent, Outcome, Publish};
@@ -353,6 +354,9 @@ impl Deleter<'_> {
         // With the same key on every edge, a late command finds its first result.
         let key = |epoch: u64, seq: u64| Key::opaque(&format!("deletion {} {epoch} {seq}", job.state.id));
         match item {
+            AccountItem::Room { room, epoch, role: Role::Owner, .. } if is_vault(room) => {
+                self.submit(shard, job, Action::Delete(Subject { tenant, room, user }, epoch), None)
+            }
             AccountItem::Room { room, epoch, role, .. } => {
                 // The removal of mere settings must not use up the key of a departure.
                 let key = key(epoch, if role.is_member() { 0 } else { u64::MAX });

@@ -108,6 +108,8 @@ pub(crate) struct Rules {
     /// Deleted users are marked, deletions have options, direct rooms have successors, a user can leave a group, reports
     /// can quote, and blocks apply to a group's messages.
     pub(crate) accounts: bool,
+    /// A new vault has no limit on its number of messages.
+    pub(crate) vaults: bool,
     /// A full file still takes the directory's first entry and the ranges of buckets, so that it can be split.
     pub(crate) placement_uses_reserve: bool,
     /// A reply that was refused for its parent's kind is also refused from an edge that has not read the parent.
@@ -182,6 +184,7 @@ impl Rules {
             content: release >= 4,
             repairs: release >= 4,
             accounts: release >= 4,
+            vaults: release >= 4,
             placement_uses_reserve: release >= 4,
             remembers_refused_replies: release >= 4,
             packed_rooms: release >= 4,

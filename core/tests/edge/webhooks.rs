@@ -85,6 +85,17 @@ fn h51_a_new_sender_continues_each_room_at_its_oldest_undelivered_entry() {
 }
 
 #[test]
+fn a_vault_causes_no_event() {
+    let (mut harness, mut ada) = start();
+    let vault = format!("tigerchat.vault.{:032x}", 7);
+    ada.ok(&mut harness, "room_create", json!({"room": vault}));
+    ada.send(&mut harness, &vault, "piece");
+    ada.send(&mut harness, "a", "text");
+
+    assert_eq!(accept(&mut harness, 3_000), ["a 1"]);
+}
+
+#[test]
 fn an_idle_webhook_writes_nothing_and_a_removed_one_hands_over_without_repeats() {
     let (mut harness, mut ada) = start();
     ada.send(&mut harness, "a", "text");

@@ -11,6 +11,7 @@ mod quotes;
 mod reports;
 mod room_texts;
 mod shared_rooms;
+mod vaults;
 
 use serde_json::{Value, json};
 

@@ -17,6 +17,20 @@ pub const USER_NAME_MAX: usize = 255;
 pub const DIRECT: char = '@';
 /// The room of a tenant's reports. No user can create a room of this name.
 pub const REPORTS: &str = "@reports";
+/// The start of a vault's name. 32 hexadecimal digits follow.
+#[doc(hidden)]
+pub const VAULT: &str = "tigerchat.vault.";
+
+/// Whether a room is a vault, in which one user's devices keep encrypted copies of their texts.
+#[doc(hidden)]
+#[must_use]
+pub fn is_vault(room: &str) -> bool {
+    room.strip_prefix(VAULT).is_some_and(is_digest)
+}
+
+fn is_digest(text: &str) -> bool {
+    text.len() == 32 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
 
 /// Whether `name` is 1 to 128 characters from `A-Z a-z 0-9 . _ : -`.
 #[must_use]
@@ -30,8 +44,6 @@ pub fn is_room_name(name: &str) -> bool {
 #[must_use]
 #[inline]
 pub fn is_room_id(id: &str) -> bool {
-    let is_digest =
-        |text: &str| text.len() == 32 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     id.strip_prefix(DIRECT).map_or_else(|| is_room_name(id), |rest| is_digest(rest) || id == REPORTS)
 }
 

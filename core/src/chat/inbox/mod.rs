@@ -15,7 +15,7 @@ use super::messages::annotated::Annotated;
 use super::rows::members::Member;
 use super::tables::records::{self, RoomFields};
 use super::tables::{self, RoomText};
-use super::{Chat, NEVER_FULL, history, matches_pattern};
+use super::{Chat, NEVER_FULL, history, is_vault, matches_pattern};
 use crate::machine::Unanswered;
 use crate::prefetch::prefetch;
 use crate::store::history::reader::Blocks;
@@ -92,7 +92,9 @@ pub(super) fn answer(
         let id = *id;
         let row = &member.row;
         let name = tables::room_name(&chat.forest, id);
-        if patterns.is_some_and(|all| !all.split(' ').any(|pattern| matches_pattern(pattern, name))) {
+        if is_vault(name)
+            || patterns.is_some_and(|all| !all.split(' ').any(|pattern| matches_pattern(pattern, name)))
+        {
             continue;
         }
 

@@ -12,7 +12,7 @@ use crate::chat::ids::{Person, RoomId, Seq};
 use crate::chat::rows::authors::has_text;
 use crate::chat::rows::members::Member;
 use crate::chat::tables::{self, RoomText, records};
-use crate::chat::{Chat, history};
+use crate::chat::{Chat, history, is_vault};
 use crate::errors::ErrorCode;
 use crate::machine::Unanswered;
 use crate::store::history::reader::Blocks;
@@ -188,6 +188,11 @@ impl Walk<'_, '_> {
         }
 
         let room = tables::room_name(&chat.forest, id);
+        if is_vault(room) {
+            // It is deleted with its owner.
+            return true;
+        }
+
         let Some(user) = mode.appoints_owners().then(|| chat.next_owner(source, id)).flatten() else {
             return self.put(&AccountItem::Affected(room, RoomEffects::OWNERLESS));
         };

@@ -20,7 +20,7 @@ use super::{Chat, Done, SECOND, Turn};
 use crate::errors::ErrorCode;
 use crate::shard::map::SYSTEM;
 use crate::types::TenantId;
-use crate::wire::retention::{Policy, Retain, Retained};
+use crate::wire::retention::{FOREVER, Policy, Retain, Retained};
 
 /// Rooms that the hand visits per command.
 pub(super) const SWEEP_STEPS: u32 = 2;
@@ -196,6 +196,14 @@ impl Chat {
         self.retention.rooms -= u32::from(!before.is_empty());
         self.retention.rooms += u32::from(!policy.is_empty());
         Ok(self.at_head(turn, id))
+    }
+
+    /// Exempts a new vault from limits on the number of messages, because it has the texts of many rooms.
+    pub(super) fn lift_message_limit(&mut self, id: RoomId) {
+        if self.retention.marks > 0 {
+            tables::put_policy(&mut self.forest, id, Policy { messages: FOREVER, ..Policy::default() });
+            self.retention.rooms += 1;
+        }
     }
 
     /// Scans all rooms twice. This is rare, and takes a few milliseconds for 100,000 rooms.

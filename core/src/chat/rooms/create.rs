@@ -12,7 +12,7 @@ use crate::chat::rows::members::Member;
 use crate::chat::rows::new_rows::NewRows;
 use crate::chat::rows::{Claim, MEMBER_BYTES};
 use crate::chat::tables::{self, CopyState, Details, GlobalRow, Name, Origin, Room, Row as _, Table, Text};
-use crate::chat::{Chat, Done, NEVER_FULL, Refusal, Turn, is_room_name};
+use crate::chat::{Chat, Done, NEVER_FULL, Refusal, Turn, is_room_name, is_vault};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Source, concat, pack};
 use crate::types::TenantId;
@@ -133,6 +133,9 @@ impl Chat {
         self.charge_members(id, entry, roles.len());
         self.put_settings(turn, id, settings);
         self.put_setter(turn, id, entry.user, settings);
+        if turn.rules.vaults && is_vault(entry.room) {
+            self.lift_message_limit(id);
+        }
 
         let outcome = self.append(turn, entry, id, feed);
         for (name, role) in roles {

@@ -4,18 +4,21 @@
 
 use super::Auth;
 use super::user::User;
-use crate::chat::direct_id;
+use crate::chat::{direct_id, is_vault};
 use crate::edge::api::{
     Access, Command, EncryptionRequest, GlobalRequest, Method, PeopleRequest, Refusal, Request, Right,
 };
 use crate::errors::ErrorCode;
-use crate::wire::rooms::Role;
+use crate::wire::rooms::{Role, RoomKind};
 
 /// Returns the user that a command runs as. For a direct room, it also sets the command's `room`.
 pub(crate) fn authorize(auth: &Auth, user: User, command: &mut Command<'_>) -> Result<User, Refusal> {
     let user = user.acting_as(command.acting.as_deref())?;
     if auth.restricts_immutable && !user.is_admin && makes_immutable(&command.request) {
         return forbid("only a server token that acts as itself may make a room immutable");
+    }
+    if is_vault(&command.room) && !suits_vault(&command.request) {
+        return forbid("a vault is a private room of one user, without other members or settings");
     }
     match &command.request {
         Request::DirectOpen { users, is_encrypted } => {
@@ -86,6 +89,20 @@ fn require_access(user: User, command: &Command<'_>) -> Result<User, Refusal> {
         Right::Read => forbid("the token lacks the right `read` in this room"),
         Right::Write => forbid("the token lacks the right `write` in this room"),
         Right::Manage => forbid("the token lacks the right `manage` in this room"),
+    }
+}
+
+/// Webhooks and inboxes leave vaults out, so users must not be able to talk in one.
+fn suits_vault(request: &Request<'_>) -> bool {
+    match request {
+        Request::RoomCreate(room, _) => {
+            room.kind == RoomKind::Private
+                && room.members.is_empty()
+                && room.regions.is_empty()
+                && !makes_immutable(request)
+        }
+        Request::RoomOpen | Request::RoomUpdate { .. } | Request::Member(..) => false,
+        _ => true,
     }
 }
 

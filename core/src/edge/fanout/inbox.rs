@@ -18,6 +18,7 @@ use litemap::LiteMap;
 use self::round::Round;
 use super::Rooms;
 use super::recent::Trail;
+use crate::chat::is_vault;
 use crate::edge::api::{Push, Right};
 use crate::edge::auth::User;
 use crate::edge::config::GATHER;
@@ -576,7 +577,7 @@ impl Inboxes {
             taken += 1;
             if room.is_empty() {
                 connections.push(env, connection, "", Push::BlocksChanged);
-            } else if user.may(&room, Right::Read) {
+            } else if user.may(&room, Right::Read) && !is_vault(&room) {
                 let (state, badge) =
                     self.tenants.get(&user.tenant).and_then(|it| it.shown(&user.name, &room)).unzip();
                 let badge = badge.unwrap_or_default();

@@ -11,6 +11,7 @@ use core::time::Duration;
 
 use super::Webhook;
 use super::authors::Authors;
+use crate::chat::is_vault;
 use crate::edge::codec::documents::{self, Notification};
 use crate::types::{Instant, ShardId};
 use crate::wire::chat::{KIND_MESSAGE, MessageEvent, Thread};
@@ -232,7 +233,7 @@ impl Room {
             Some(_) => {}
             None => self.next_time = entry.time + 1,
         }
-        if config.events.get(usize::from(entry.kind).wrapping_sub(1)) != Some(&true) {
+        if config.events.get(usize::from(entry.kind).wrapping_sub(1)) != Some(&true) || is_vault(entry.room) {
             return 0;
         }
         // A page also has the number of replies so far, which is not part of the event.

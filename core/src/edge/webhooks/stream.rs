@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use super::backlog::Backlog;
 use super::{Hook, Sender};
+use crate::chat::is_vault;
 use crate::edge::upstream::{Answer, Purpose, Question, WebhookRead};
 use crate::errors::ErrorCode;
 use crate::wire::changes::{ChangeItem, ChangesQuery, Position, Scope};
@@ -131,7 +132,9 @@ impl Backlog {
             Some(_) => return None,
         };
         while let Ok(ChangeItem::Removal { room, epoch, first: time, .. }) = ChangeItem::decode(&mut items) {
-            if self.deletions.start.as_ref().is_none_or(|ledger| ledger.cursor_of(room) <= time) {
+            if !is_vault(room)
+                && self.deletions.start.as_ref().is_none_or(|ledger| ledger.cursor_of(room) <= time)
+            {
                 let event = Event { time, epoch, seq: 0, kind: KIND_DELETION };
                 self.admit(room, self.unseen(), commit).deletions.push_back(event);
                 self.deletions.queued += 1;
