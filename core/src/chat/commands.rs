@@ -12,7 +12,9 @@ use super::rows::MISSED_ROW;
 use super::state::Phase;
 use super::{Chat, Done, Turn, name_excess};
 use crate::errors::ErrorCode;
+use crate::store::rows::Source;
 use crate::wire::chat::{CONTENT_TYPE_MAX, Command, JSON, Outcome, Publish, ROOM_NAME_MAX};
+use crate::wire::people::Withdrawal;
 use crate::wire::rooms::{Action, Change, Finding, Guard, Role, Subject, Variant};
 
 impl Chat {
@@ -39,6 +41,25 @@ impl Chat {
         }
     }
 
+    /// The refusals that even the retry of a committed command gets.
+    #[inline]
+    fn refusal_before_key(
+        &self,
+        turn: Turn,
+        action: &Action<'_>,
+        guard: Option<&Guard<'_>>,
+    ) -> Option<Outcome> {
+        if self.fence.phase != Phase::None && self.is_fenced_off(action) {
+            return Some(turn.refused(ErrorCode::WrongShard));
+        }
+
+        let leaves_quotes = turn.rules.accounts
+            && self.would_leave_quotes(&mut Source::fetched(), turn.context.is_admin, action, guard);
+        // A backend's retry may reach an upgraded edge, but an operator's program would retry in vain.
+        let error = if turn.context.is_admin { ErrorCode::UpgradePending } else { ErrorCode::Unsupported };
+        leaves_quotes.then(|| Outcome { seq: Withdrawal::REQUIRED, ..turn.refused(error) })
+    }
+
     fn attempt_command(
         &mut self,
         mut turn: Turn,
@@ -46,8 +67,8 @@ impl Chat {
         guard: Option<&Guard<'_>>,
         feed: &mut Vec<u8>,
     ) -> Outcome {
-        if self.fence.phase != Phase::None && self.is_fenced_off(action) {
-            return turn.refused(ErrorCode::WrongShard);
+        if let Some(refused) = self.refusal_before_key(turn, action, guard) {
+            return refused;
         }
         if let Some(done) = guard.and_then(|guard| self.check_guard(turn, action, guard)) {
             return done.unwrap_or_else(|refused| refused);

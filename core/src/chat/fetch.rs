@@ -124,6 +124,7 @@ impl Chat {
         let id = self.rooms.find(&self.forest, tenant, room);
 
         self.fetch_people(&mut source, id, action);
+        self.would_leave_quotes(&mut source, command.context.is_admin, action, guard.as_ref());
         if room.starts_with(DIRECT) && self.rules().accounts {
             self.fetch_decisions(&mut source, id, action);
         }
@@ -218,7 +219,7 @@ impl Chat {
                 user
             }
             Action::Entry(_, Change::Update(_)) if room == REPORTS => {
-                self.quoting_epoch(source, subject.tenant);
+                self.marked_epoch(source, subject.tenant, REPORTS);
                 user
             }
             Action::Entry(_, Change::Depart) => user,

@@ -196,7 +196,8 @@ impl Deleter<'_> {
         self.all.numbers += 1;
         job.number = self.all.numbers;
         let subject = Subject { tenant: job.tenant, room: &job.kept, user: &job.user };
-        if self.submit(job.home, &job, Action::Person(subject, PersonChange::Progress(job.state)), None) {
+        let guard = self.promise_of_withdrawal(job.home);
+        if self.submit(job.home, &job, Action::Person(subject, PersonChange::Progress(job.state)), guard) {
             self.keep(job, Stage::Storing, STALLED);
         } else {
             self.keep(job, Stage::Waiting, PAUSE);
@@ -286,6 +287,12 @@ impl Deleter<'_> {
             }
         }
         pending
+    }
+
+    /// The guard without which a shard that knows of quotes refuses a deletion's erasures and progress.
+    fn promise_of_withdrawal(&self, shard: ShardId) -> Option<Guard<'static>> {
+        let guard = Guard { variant: Some(Variant::WithdrawsQuotes), ..Guard::default() };
+        self.shards.upstream(shard)?.support.expected_rules().accounts.then_some(guard)
     }
 
     /// Erases the next report that quotes the user. Returns the number of commands, or `None` if it has to wait.
@@ -389,12 +396,11 @@ impl Deleter<'_> {
                     salt,
                     now: false,
                 };
-                self.submit(
-                    shard,
-                    job,
-                    Action::Moderate(erase),
-                    Some(Guard { finding: Finding::of(&entry), ..Guard::default() }),
-                )
+                let guard = Guard {
+                    finding: Finding::of(&entry),
+                    ..self.promise_of_withdrawal(shard).unwrap_or_default()
+                };
+                self.submit(shard, job, Action::Moderate(erase), Some(guard))
             }
             AccountItem::Texts(room) => self.submit(
                 shard,

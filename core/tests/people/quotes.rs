@@ -2,9 +2,13 @@
 
 use serde_json::{Value, json};
 use tigerchat_core::chat::Limits;
-use tigerchat_core::edge::EdgeLimits;
+use tigerchat_core::edge::{EdgeEvent, EdgeLimits};
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::map::bucket_of;
 use tigerchat_core::types::TenantId;
+use tigerchat_core::wire::PersonChange;
+use tigerchat_core::wire::chat::{Command, Erase};
+use tigerchat_core::wire::rooms::{Action, Context, RoomCommand, Subject};
 
 use super::delete_ada;
 use crate::edge::shards::{self, room};
@@ -88,17 +92,74 @@ fn no_report_quotes_while_an_edge_of_an_earlier_version_may_run() {
 }
 
 #[test]
-fn quotes_need_a_directory_if_other_edges_may_be_older() {
-    let mut with_directory = shards::harness(&[1]);
-    with_directory.pass(500);
-    shards::finish_upgrade(&mut with_directory, &[1]);
+fn an_erasure_in_a_room_without_quotes_does_not_await_the_shard_of_reports() {
+    let TwoShards { harness, order, .. } = &mut two_shards();
+    let room = room(if order[0] == 1 { 1 } else { 3 }, 1);
+    let mut server = harness.user(0, "server");
+    server.ok(harness, "room_open", json!({"room": room}));
+    let seq = harness.user(0, "ada").send(harness, &room, "spam");
 
-    for (harness, quotes) in [(harness(), json!([null])), (with_directory, json!(["threat"]))] {
-        let harness = &mut quoting(harness);
-        harness.edge(1).require_directory_for_quotes(true);
-        report(harness, "open", "threat");
-        assert_eq!(reported(harness, "quote"), quotes);
+    harness.edge(0).quote_in_reports(&[]);
+    shards::stop(&mut harness.others[0]);
+    server.ok(harness, "erase", json!({"room": room, "seq": seq}));
+}
+
+#[test]
+fn an_erasure_at_an_edge_without_the_setting_leaves_no_quote_of_a_concurrent_report() {
+    let harness = &mut harness();
+    harness.edge(1).quote_in_reports(&[TenantId(1)]);
+    let mut ada = harness.user(0, "ada");
+    ada.ok(harness, "room_open", json!({"room": "open"}));
+    let message = json!({"room": "open", "seq": ada.send(harness, "open", "threat")});
+
+    let connections = [harness.user(0, "server").connection, harness.user(1, "bob").connection];
+    for (edge, method) in ["erase", "report"].into_iter().enumerate() {
+        let frame = json!({"id": 7, method: message}).to_string();
+        harness.turn(edge, [EdgeEvent::Frame { connection: connections[edge], bytes: frame.as_bytes() }]);
     }
+    harness.pass(500);
+    assert_eq!(reported(harness, "quote"), json!([null]));
+}
+
+/// The errors of an operator's erasure, a backend's erasure and a deletion's progress, as 0.1.2 encodes them.
+fn errors_of_earlier_programs(mut harness: Harness) -> [Option<ErrorCode>; 3] {
+    report(&mut harness, "open", "threat");
+    let opened = harness.user(0, "ada").ok(&mut harness, "room_open", json!({"room": "open"}));
+    let cluster = &mut harness.cluster;
+    cluster.register();
+
+    let erase = Erase {
+        tenant: TenantId(1),
+        room: "open",
+        user: "operator",
+        key: cluster.key(1),
+        epoch: opened["epoch"].as_str().unwrap().parse().unwrap(),
+        seq: 1,
+        author: "ada",
+        of: cluster.key(2),
+        salt: [1; 16],
+        now: false,
+    };
+    let ada = Subject { tenant: TenantId(1), room: "", user: "ada" };
+    let context = Context { is_admin: true, ..Context::default() };
+    let commands = [
+        Command::Erase(erase).into(),
+        RoomCommand { context, action: Action::Moderate(Erase { user: "server", ..erase }) },
+        RoomCommand { context, action: Action::Person(ada, PersonChange::Progress(Default::default())) },
+    ];
+
+    commands.map(|command| {
+        let mut encoded = Vec::new();
+        command.encode(&mut encoded).unwrap();
+        cluster.request_encoded(&encoded).unwrap()[0].error
+    })
+}
+
+#[test]
+fn only_a_shard_with_quotes_refuses_programs_that_would_leave_them() {
+    assert_eq!(errors_of_earlier_programs(harness()), [None, None, Some(ErrorCode::ExpectationFailed)]);
+    let refusals = [ErrorCode::Unsupported, ErrorCode::UpgradePending, ErrorCode::UpgradePending];
+    assert_eq!(errors_of_earlier_programs(quoting(harness())), refusals.map(Some));
 }
 
 #[test]

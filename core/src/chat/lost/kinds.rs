@@ -95,6 +95,7 @@ fn loss_of_person(change: &PersonChange<'_>) -> Loss {
         PersonChange::Delete { .. } => Repeat(Topic::DeletedUsers),
         PersonChange::Withdraw(_) => Repeat(Topic::Rooms),
         PersonChange::Progress(_) | PersonChange::Affect { .. } | PersonChange::Backfill(_) => Nothing,
+        PersonChange::MarkQuoted => Report("marks of quoted rooms"),
         PersonChange::ClearTexts => Report("removals of a deleted user's titles"),
         PersonChange::Device(_, change) => match change {
             DeviceChange::Remove => Repeat(Topic::Devices),

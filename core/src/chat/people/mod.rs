@@ -73,12 +73,15 @@ impl Chat {
             }
             PersonChange::Repair(repair) => self.repair(turn, subject, repair, feed),
             PersonChange::Backfill(step) => self.backfill(turn, step),
-            PersonChange::Affect { .. } | PersonChange::Withdraw(_) if !turn.rules.accounts => {
+            PersonChange::Affect { .. } | PersonChange::MarkQuoted | PersonChange::Withdraw(_)
+                if !turn.rules.accounts =>
+            {
                 Err(ErrorCode::UpgradePending)
             }
             PersonChange::Affect { deletion, room, effects } => {
                 self.note_affected(person, deletion, room, effects)
             }
+            PersonChange::MarkQuoted => return self.mark_quoted(turn, subject),
             PersonChange::Withdraw(ref withdrawal) => return self.withdraw(turn, subject, withdrawal, feed),
             PersonChange::Progress(deletion) => self.advance_deletion(subject, deletion),
             PersonChange::ClearTexts if subject.room.is_empty() && turn.rules.recorded_stores => {
@@ -124,7 +127,7 @@ impl Chat {
             PersonChange::Affect { deletion, room, .. } => {
                 self.effects_on(source, person, deletion, room);
             }
-            PersonChange::Backfill(_) | PersonChange::Withdraw(_) => return,
+            PersonChange::Backfill(_) | PersonChange::MarkQuoted | PersonChange::Withdraw(_) => return,
         }
 
         self.deletion(source, person);

@@ -1,6 +1,9 @@
 //! The index of the reports that quote a message, and their erasure.
 //!
 //! Invariant: once a withdrawal is complete, no report quotes its entry or its user.
+//!
+//! A room is marked before a report quotes it. Its shard then refuses the erasures that must end quotes, unless their sender
+//! promises the withdrawal, as no program of 0.1.2 does.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -13,9 +16,9 @@ use crate::chat::{Chat, Done, SECOND, StoredName, Turn, name_excess};
 use crate::errors::ErrorCode;
 use crate::store::rows::{Bytes, Life, Source, concat};
 use crate::types::TenantId;
-use crate::wire::chat::{Erase, JSON, Key, Outcome, Publish};
-use crate::wire::people::{PersonId, Quote, REPORTS, Withdrawal, person_id};
-use crate::wire::rooms::{Finding, Role, Subject};
+use crate::wire::chat::{Command, Erase, JSON, Key, Outcome, Publish};
+use crate::wire::people::{PersonChange, PersonId, Quote, REPORTS, Withdrawal, person_id};
+use crate::wire::rooms::{Action, Finding, Guard, Role, Subject, Variant};
 
 /// How long a withdrawal bars quotes. An edge may have read the message for a report just before its erasure.
 const BARRED_FOR: u64 = 600 * SECOND;
@@ -27,9 +30,9 @@ fn entry_id(tenant: TenantId, room: &str, epoch: u64, seq: u64) -> PersonId {
     person_id(tenant, &format!("{room} {epoch} {seq}"))
 }
 
-/// The key of the row with the epoch of the last room of reports that has had a quote. No entry has the sequence 0.
-fn quoting_room_key(tenant: TenantId) -> Bytes {
-    id_key(Tag::Quoted, &entry_id(tenant, REPORTS, 0, 0), &[])
+/// The key of a room's mark, which holds its epoch. The room of reports gets one with its first quote. No entry has the sequence 0.
+fn mark_key(tenant: TenantId, room: &str) -> Bytes {
+    id_key(Tag::Quoted, &entry_id(tenant, room, 0, 0), &[])
 }
 
 /// The ids whose withdrawal ends a quote.
@@ -46,16 +49,60 @@ fn withdrawn_id(subject: Subject<'_>, withdrawal: &Withdrawal<'_>) -> PersonId {
 }
 
 impl Chat {
-    /// The epoch of the tenant's last room of reports that has had a quote.
-    pub(in crate::chat) fn quoting_epoch(&self, source: &mut Source<'_>, tenant: TenantId) -> Option<u64> {
-        let row = self.row_or_empty(source, &quoting_room_key(tenant));
+    /// The epoch of the last room of this name that was marked.
+    pub(in crate::chat) fn marked_epoch(
+        &self,
+        source: &mut Source<'_>,
+        tenant: TenantId,
+        room: &str,
+    ) -> Option<u64> {
+        let row = self.row_or_empty(source, &mark_key(tenant, room));
         row.first_chunk().copied().map(u64::from_le_bytes)
+    }
+
+    fn put_mark(&mut self, tenant: TenantId, room: &str, id: RoomId) {
+        let epoch = self.room_row(id).epoch;
+        let life = self.life_in(id);
+        self.forest.rows.put(&mark_key(tenant, room), life, &epoch.to_le_bytes());
+    }
+
+    #[cold]
+    pub(in crate::chat) fn mark_quoted(&mut self, turn: Turn, subject: Subject<'_>) -> Done {
+        let id = self.checked_room(turn, subject)?;
+        self.check_row_space(Claim::Ordinary).map_err(|error| turn.refused(error))?;
+        self.put_mark(subject.tenant, subject.room, id);
+        Ok(turn.outcome())
+    }
+
+    /// Whether a command must end quotes that may exist, but its sender has not promised to withdraw them.
+    #[inline]
+    pub(in crate::chat) fn would_leave_quotes(
+        &self,
+        source: &mut Source<'_>,
+        is_admin: bool,
+        action: &Action<'_>,
+        guard: Option<&Guard<'_>>,
+    ) -> bool {
+        let room = match action {
+            Action::Plain(Command::Erase(erase)) | Action::Moderate(erase) if erase.room == REPORTS => {
+                return false;
+            }
+            Action::Plain(Command::Erase(erase)) if is_admin || erase.user != erase.author => erase.room,
+            Action::Moderate(erase) if is_admin => erase.room,
+            // Only a tenant with a directory can have its reports elsewhere, and that bars earlier edges.
+            Action::Person(_, PersonChange::Progress(_)) => REPORTS,
+            _ => return false,
+        };
+
+        guard.is_none_or(|it| it.variant != Some(Variant::WithdrawsQuotes))
+            && self.marked_epoch(source, action.subject().tenant, room).is_some()
     }
 
     pub(super) fn has_had_quotes(&self, turn: Turn, entry: &Publish<'_>, id: RoomId) -> bool {
         turn.rules.accounts
             && entry.room == REPORTS
-            && self.quoting_epoch(&mut Source::fetched(), entry.tenant) == Some(self.room_row(id).epoch)
+            && self.marked_epoch(&mut Source::fetched(), entry.tenant, REPORTS)
+                == Some(self.room_row(id).epoch)
     }
 
     pub(in crate::chat) fn is_withdrawn(
@@ -95,9 +142,7 @@ impl Chat {
                 self.forest.rows.put(&id_key(Tag::Quoted, &source, &place), life, &value);
             }
 
-            let epoch = self.room_row(id).epoch;
-            let room_life = self.life_in(id);
-            self.forest.rows.put(&quoting_room_key(entry.tenant), room_life, &epoch.to_le_bytes());
+            self.put_mark(entry.tenant, REPORTS, id);
         }
         self.append_as(turn, entry, Stored { body: body.as_deref(), ..Stored::default() }, id, feed)
     }

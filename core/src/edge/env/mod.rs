@@ -64,10 +64,6 @@ pub(crate) struct Env {
     pub(crate) global_policies: Vec<GlobalPolicy>,
     /// The tenants whose reports quote the reported body.
     pub(crate) quoting_tenants: Vec<TenantId>,
-    /// The tenants that have turned that off, and whose earlier reports may have quotes.
-    pub(crate) formerly_quoting_tenants: Vec<TenantId>,
-    /// Other edges may run an earlier version, which only a directory can rule out.
-    pub(crate) quotes_need_directory: bool,
     pub(crate) attachments: Option<Attachments>,
     /// The replicas on this edge's node, whose feeds need no network.
     pub(crate) local_replicas: Vec<Address>,
@@ -111,8 +107,6 @@ impl Env {
             regions: None,
             global_policies: Vec::new(),
             quoting_tenants: Vec::new(),
-            formerly_quoting_tenants: Vec::new(),
-            quotes_need_directory: false,
             attachments: None,
             encoder: Encoder::new(config.cluster),
             config,

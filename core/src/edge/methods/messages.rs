@@ -7,8 +7,9 @@ use crate::errors::ErrorCode;
 use crate::wire::chat::{
     Command as ChatCommand, Erase, KIND_ERASURE, KIND_MESSAGE, Key, MessageEvent, Publish,
 };
+use crate::wire::people::REPORTS;
 use crate::wire::rooms::{
-    Action, Change, Finding, Guard, KIND_EDIT, KIND_HANDSHAKE, KIND_REACTION, Subject, UnfitParent,
+    Action, Change, Finding, Guard, KIND_EDIT, KIND_HANDSHAKE, KIND_REACTION, Subject, UnfitParent, Variant,
 };
 
 pub(super) const AUTHOR_ONLY: &str = "only its author may edit a message";
@@ -80,7 +81,11 @@ impl Call<'_> {
             }
         };
         let action = if is_own { Action::Plain(ChatCommand::Erase(erase)) } else { Action::Moderate(erase) };
-        self.submit(action, self.guard_after_read(found, given)?)
+
+        // This saves the shard's demand for a withdrawal, and also covers a room whose mark a fork has lost.
+        let withdraws = self.user.is_admin && room != REPORTS && self.quotes_reports();
+        let variant = withdraws.then_some(Variant::WithdrawsQuotes);
+        self.submit(action, Guard { variant, ..self.guard_after_read(found, given)? })
     }
 
     /// The shard checks the user's role.

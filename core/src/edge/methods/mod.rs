@@ -28,7 +28,7 @@ use alloc::boxed::Box;
 
 use rand_chacha::rand_core::Rng as _;
 
-pub(crate) use self::block_copies::BlockCopies;
+pub(crate) use self::block_copies::{BlockCopies, WaitingReport};
 pub(crate) use self::causes::refusal_of_write;
 pub(crate) use self::file_removal::without_file;
 pub(crate) use self::inbox::{Gathers, listed_rooms};

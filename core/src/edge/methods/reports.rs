@@ -1,4 +1,6 @@
 //! The method `report`, which reads an entry at one shard and writes at the shard of the tenant's reports.
+//!
+//! Invariant: a quote is read after its room was marked. So an erasure either precedes that read or finds the mark.
 
 use super::Call;
 use crate::chat::name_excess;
@@ -19,15 +21,30 @@ pub(crate) struct Reported<'a> {
     quoted: Option<MessageEvent<'a>>,
 }
 
+impl Reported<'_> {
+    pub(crate) fn seq(&self) -> u64 {
+        self.entry.seq
+    }
+
+    /// The epoch of the room, if the report may have a quote.
+    pub(crate) fn quoted_epoch(&self) -> Option<u64> {
+        self.quoted.map(|_| self.entry.epoch)
+    }
+}
+
 impl Call<'_> {
-    /// An edge of an earlier version would erase a message, or delete its author, and leave the quote.
-    fn quotes_reports(&self) -> bool {
+    /// With several shards, only the directory can keep an edge of an earlier version from finishing the author's deletion.
+    pub(super) fn quotes_reports(&self) -> bool {
         self.env.quoting_tenants.contains(&self.user.tenant)
-            && self.env.routing.map().map_or(!self.env.quotes_need_directory, |map| map.is_upgraded)
+            && self.env.routing.map().is_none_or(|map| map.is_upgraded)
+            && self.upstream.support.expected_rules().accounts
     }
 
     pub(super) fn report(&mut self, key: Option<Key>, seq: u64, reason: &str) -> Served {
-        let step = Step::Report { key, reason: reason.into() };
+        self.read_reported(Step::Report { key, reason: reason.into(), marked_epoch: None }, seq)
+    }
+
+    pub(crate) fn read_reported(&mut self, step: Step, seq: u64) -> Served {
         if !self.quotes_reports() {
             return self.look_up(step, seq, 1);
         }

@@ -22,6 +22,7 @@ use crate::wire::entry::REQUEST_HEADER;
 use crate::wire::frame::Frame;
 use crate::wire::global::{Entry, Region};
 use crate::wire::people::PersonEvent;
+use crate::wire::people::Withdrawal;
 use crate::wire::people::direct::Detour;
 use crate::wire::rooms::{Action, Guarded, RoomCommand, ShardEvent};
 
@@ -144,6 +145,12 @@ impl Edge {
             {
                 return self.copy_block((waiter, shard, *outcome), action())
                     || self.begin_withdrawal(waiter, shard, outcome, command.clone());
+            }
+            Waiting::Reply(Method::Erase)
+                if outcome.error == Some(ErrorCode::UpgradePending)
+                    && outcome.seq == Withdrawal::REQUIRED =>
+            {
+                return self.promise_withdrawal(waiter, shard, command.clone());
             }
             _ => return false,
         }

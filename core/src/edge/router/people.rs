@@ -4,7 +4,7 @@ use super::Edge;
 use crate::edge::api::{Refusal, ReplyTo, Served};
 use crate::edge::comparison::Comparer;
 use crate::edge::deletions::Deleter;
-use crate::edge::methods::{Call, reply_to_write};
+use crate::edge::methods::{Call, WaitingReport, reply_to_write};
 use crate::edge::upstream::{Answer, Held, NOBODY, Step, Waiter, Waiting};
 use crate::errors::ErrorCode;
 use crate::types::{ShardId, TenantId};
@@ -45,8 +45,14 @@ impl Edge {
         let Held { user, room, conditions, step } = held;
         let mut call = Call { conditions: *conditions, ..self.call(shard, to, user, room) };
         match step {
-            Step::Report { key, reason } => {
+            Step::Report { key, reason, marked_epoch } => {
                 let reported = call.reported(&answer)?;
+                if let Some(epoch) = reported.quoted_epoch().filter(|it| Some(*it) != *marked_epoch) {
+                    let step = Step::Report { key: *key, reason: reason.clone(), marked_epoch: Some(epoch) };
+                    let held = Held { user: user.clone(), room: room.clone(), conditions: *conditions, step };
+                    return self.mark_quoted(WaitingReport { to, shard, seq: reported.seq(), held });
+                }
+
                 let shard = self.env.routing.route(user.tenant, REPORTS)?;
                 self.open(shard);
                 self.call(shard, to, user, REPORTS).submit_report(*key, &reported, reason)
@@ -109,6 +115,10 @@ impl Edge {
 
     #[cold]
     pub(super) fn end_copy(&mut self, number: u64, error: Option<ErrorCode>) {
+        if let Some(report) = self.block_copies.take_report(number) {
+            return self.resume_report(report, error);
+        }
+
         let Some((waiter, shard, outcome)) = self.block_copies.end(number, error) else { return };
         let Waiter { connection, id, what: Waiting::Reply(method) } = waiter else { return };
         let Some(mut client) = self.end_write(waiter) else { return };

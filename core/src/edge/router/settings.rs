@@ -96,18 +96,6 @@ impl Edge {
         self.env.quoting_tenants = tenants.into();
     }
 
-    /// Names the tenants that have turned that off. Another edge may still quote, so a backend's erasure bars late quotes.
-    #[doc(hidden)]
-    pub fn expect_earlier_quotes(&mut self, tenants: &[TenantId]) {
-        self.env.formerly_quoting_tenants = tenants.into();
-    }
-
-    /// Sets whether quotes need a directory, which knows the versions of all edges.
-    #[doc(hidden)]
-    pub fn require_directory_for_quotes(&mut self, is_required: bool) {
-        self.env.quotes_need_directory = is_required;
-    }
-
     /// Names the cluster and its peers. Without that, it can neither create global rooms nor exchange their entries.
     pub fn set_regions(&mut self, regions: Option<Regions>) {
         self.env.regions = regions;

@@ -33,7 +33,7 @@ pub(crate) enum Waiting {
     Join,
     /// A line client's presence, which its next `users` must include. It has no answer.
     Enter,
-    /// The copy of a block, a withdrawal of quotes, or a write for a comparison, a deletion or a sweep. The waiter's `id` is the number of that work.
+    /// The copy of a block, a mark or a withdrawal of quotes, or a write for a comparison, a deletion or a sweep. The waiter's `id` is the number of that work.
     Copy,
     Comparison,
     Deletion,
@@ -157,7 +157,7 @@ pub(crate) enum Step {
     Info,
     Batch,
     Inbox,
-    Report { key: Option<Key>, reason: Box<str> },
+    Report { key: Option<Key>, reason: Box<str>, marked_epoch: Option<u64> },
     Profiles(Box<[u8]>),
     DirectUsers { users: Box<[u8]>, is_encrypted: bool },
     Devices(Box<[u8]>),

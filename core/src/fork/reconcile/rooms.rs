@@ -15,7 +15,8 @@ use crate::wire::codec::Malformed;
 use crate::wire::global::Entry;
 use crate::wire::people::repair::{FITS, Repair, RepairQuery, Standing, admin_command, take};
 use crate::wire::rooms::{
-    Action, Asker, Change, Guard, KIND_MEMBER, KIND_ROOM, Settings, Subject, encode_strict_erasure,
+    Action, Asker, Change, Guard, KIND_MEMBER, KIND_ROOM, Settings, Subject, Variant,
+    encode_operators_erasure,
 };
 
 pub(super) const GONE: Verdict = Verdict::LeftOut("the room has been deleted since");
@@ -235,8 +236,10 @@ impl Planner<'_> {
         let erase =
             Erase { tenant, room, user, key, epoch, seq, author, of, salt: self.shards.random(), now: false };
 
+        // A lost withdrawal is repeated on its own, as the erasure of a report.
+        let variant = (!self.held.contains(&case.shard)).then_some(Variant::WithdrawsQuotes);
         let mut command = Vec::new();
-        encode_strict_erasure(erase, entry, &mut command).expect(FITS);
+        encode_operators_erasure(erase, Some(entry), variant, &mut command).expect(FITS);
         command
     }
 

@@ -54,6 +54,8 @@ pub enum PersonChange<'a> {
         room: &'a str,
         effects: RoomEffects,
     },
+    /// Records that reports may quote the messages of the command's room.
+    MarkQuoted,
     Withdraw(Withdrawal<'a>),
     Device(DeviceId, DeviceChange<'a>),
     Repair(Repair<'a>),
@@ -180,6 +182,7 @@ impl<'a> PersonChange<'a> {
                 out.put_short(room.as_bytes())
             }
             Self::Withdraw(withdrawal) => out.put_u8(71).and_then(|()| withdrawal.encode(out)),
+            Self::MarkQuoted => out.put_u8(72),
             Self::Device(id, change) => out.put_u8(7).and(out.put(&id)).and(change.encode(out)),
             Self::Repair(repair) => out.put_u8(20).and(out.put(&repair.to_bytes()?)),
             Self::Backfill(step) => out.put_u8(21).and_then(|()| out.put_long(step)),
@@ -211,6 +214,7 @@ impl<'a> PersonChange<'a> {
                 room: fields.short_str()?,
             },
             71 => Self::Withdraw(Withdrawal::decode(fields)?),
+            72 => Self::MarkQuoted,
             7 => Self::Device(fields.array()?, DeviceChange::decode(fields)?),
             20 => Self::Repair(Repair::decode(fields)?),
             21 => Self::Backfill(fields.long()?),

@@ -76,6 +76,8 @@ impl<'a> Withdrawal<'a> {
     pub const ROOM: &'static str = REPORTS;
     /// The first shard release that executes it.
     pub const RELEASE: u32 = 4;
+    /// The `seq` of the refusal of a command whose sender has not promised a withdrawal.
+    pub(crate) const REQUIRED: u64 = 1;
 
     #[must_use]
     pub fn is_complete(outcome: &Outcome) -> bool {

@@ -107,18 +107,32 @@ pub fn encode_erasure(erase: Erase<'_>, entry: &MessageEvent<'_>, out: &mut Vec<
     if entry.kind == KIND_MESSAGE {
         return Command::Erase(erase).encode(out);
     }
-    encode_strict_erasure(erase, entry, out)
+    encode_operators_erasure(erase, Some(entry), None, out)
 }
 
-/// Like [`encode_erasure`], but a reply also leaves its parent's count, and so needs [`STRICT_RELEASE`] too.
+/// Like [`encode_erasure`] in release 4, where a reply also leaves its parent's count. The caller must withdraw the entry's quotes.
+/// `entry` is `None` if retention has removed it.
 #[doc(hidden)]
-pub fn encode_strict_erasure(
+pub fn encode_withdrawing_erasure(
     erase: Erase<'_>,
-    entry: &MessageEvent<'_>,
+    entry: Option<&MessageEvent<'_>>,
     out: &mut Vec<u8>,
 ) -> Result<(), Full> {
-    let needs_finding = entry.kind != KIND_MESSAGE || entry.parent > 0;
-    let guard = needs_finding.then(|| Guard { finding: Finding::of(entry), ..Guard::default() });
+    encode_operators_erasure(erase, entry, Some(Variant::WithdrawsQuotes), out)
+}
+
+pub(crate) fn encode_operators_erasure(
+    erase: Erase<'_>,
+    entry: Option<&MessageEvent<'_>>,
+    variant: Option<Variant>,
+    out: &mut Vec<u8>,
+) -> Result<(), Full> {
+    let finding = entry.filter(|it| it.kind != KIND_MESSAGE || it.parent > 0).map(Finding::of);
+    let guard = (finding.is_some() || variant.is_some()).then(|| Guard {
+        finding: finding.unwrap_or_default(),
+        variant,
+        ..Guard::default()
+    });
     Guarded { terms: None, guard, command: Command::Erase(erase).into() }.encode(out)
 }
 

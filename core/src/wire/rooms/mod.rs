@@ -15,8 +15,10 @@ pub use self::command::{
     Action, Change, Context, Marker, MemberList, Quotas, RoomCommand, Settings, Subject,
 };
 pub use self::event::{Membership, ShardEvent};
-pub(crate) use self::guard::{Finding, Guard, Guarded, Texts, UnfitParent, fingerprint, plain_emoji};
-pub use self::guard::{STRICT_RELEASE, encode_erasure, encode_strict_erasure};
+pub(crate) use self::guard::{
+    Finding, Guard, Guarded, Texts, UnfitParent, encode_operators_erasure, fingerprint, plain_emoji,
+};
+pub use self::guard::{STRICT_RELEASE, encode_erasure, encode_withdrawing_erasure};
 pub(crate) use self::page_counts::MemberCounts;
 pub use self::query::{Annotation, Asker, InboxItem, MemberItem, RoomInfo, RoomQuery};
 pub(crate) use self::query::{Encryption, InboxDetails};

@@ -16,6 +16,8 @@ pub(crate) enum Variant {
     WantsSuccessor,
     /// A change of a member takes effect only if its author is the last owner, and its user is still a member.
     AppointsOwner,
+    /// The sender of an erasure, or of a deletion's progress, also withdraws the quotes.
+    WithdrawsQuotes,
     Deletion(DeletionMode),
 }
 
@@ -26,6 +28,7 @@ impl Variant {
             Self::FollowsSuccessor => 2,
             Self::WantsSuccessor => 3,
             Self::AppointsOwner => 4,
+            Self::WithdrawsQuotes => 5,
             Self::Deletion(mode) => DELETION | mode.0,
         }
     }
@@ -36,6 +39,7 @@ impl Variant {
             2 => Self::FollowsSuccessor,
             3 => Self::WantsSuccessor,
             4 => Self::AppointsOwner,
+            5 => Self::WithdrawsQuotes,
             DELETION.. => Self::Deletion(DeletionMode(code & !DELETION)),
             _ => return Err(Malformed),
         })

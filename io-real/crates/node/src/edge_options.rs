@@ -30,8 +30,6 @@ pub struct EdgeOptions {
     pub(crate) restricts_immutable: bool,
     pub(crate) reserved_profiles: Vec<TenantId>,
     pub(crate) quoting_tenants: Vec<TenantId>,
-    pub(crate) formerly_quoting_tenants: Vec<TenantId>,
-    pub(crate) quotes_need_directory: bool,
     pub(crate) global_policies: Vec<GlobalPolicy>,
     /// The time over which a stopping edge disconnects its clients.
     pub drain: Duration,
@@ -81,8 +79,6 @@ impl EdgeOptions {
             restricts_immutable: false,
             reserved_profiles: Vec::new(),
             quoting_tenants: Vec::new(),
-            formerly_quoting_tenants: Vec::new(),
-            quotes_need_directory: false,
             global_policies: Vec::new(),
             drain: Duration::ZERO,
             loops: 1,
@@ -123,8 +119,6 @@ impl EdgeOptions {
         edge.restrict_immutable(self.restricts_immutable);
         edge.reserve_profiles(&self.reserved_profiles);
         edge.quote_in_reports(&self.quoting_tenants);
-        edge.expect_earlier_quotes(&self.formerly_quoting_tenants);
-        edge.require_directory_for_quotes(self.quotes_need_directory);
         edge.restrict_global_rooms(&self.global_policies);
         edge.set_regions(self.regions.clone());
         edge.set_attachments(self.attachments.as_ref().map(|(settings, _)| settings.clone()));

@@ -7,23 +7,16 @@ import time
 import jwt
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from servers import BINARY, NO_RATE_LIMITS, PATIENCE, wait_until
+from servers import BINARY, PATIENCE, wait_until
 from transports import Rest
 
 SECRET, KEPT = "call 555-0100", "on the record"
-QUOTES = "[tenants.default]\nreport_quotes = true\n"
-REPORTS = "/rooms/@reports/messages?consistency=linearizable"
 
 
 def backend_of(node):
     backend = Rest(node, node.mint("backend", "--server"))
     wait_until("the shard has the feature", lambda: backend.request("GET", "/users/ada/deletion")[0] == 200)
     return backend
-
-
-def is_quoted_in_new_report(backend, seq):
-    backend("POST", f"/rooms/team/messages/{seq}/reports", {"reason": "a threat"})
-    return SECRET in str(backend("GET", REPORTS))
 
 
 def test_a_tenant_can_reserve_profiles_for_its_backend(serve):
@@ -37,31 +30,22 @@ def test_a_tenant_can_reserve_profiles_for_its_backend(serve):
     assert ada("POST", "/user-lookups", {"users": ["ada"]})["users"] == [{"user": "ada", "name": "Ada", "meta": [1]}]
 
 
-def test_without_a_directory_a_report_has_no_quote_and_the_operator_is_told(cluster):
-    [node] = cluster({}, lambda it: it.configure(QUOTES), [], "a").nodes
-    warning = "report_quotes has no effect without a directory"
-    check = [BINARY, "check-config", "--config", node.folder / "tigerchat.toml"]
-    assert warning in subprocess.check_output(check, text=True, timeout=PATIENCE)
-    wait_until("the node logs it", lambda: warning in node.log.read_text())
-
-    backend = backend_of(node)
-    backend("POST", "/rooms", {"room": "team"})
-    assert not is_quoted_in_new_report(backend, backend.publish("team", SECRET, "1"))
-
-
-def test_a_quote_outlasts_its_authors_erasure_but_not_the_operators(cluster):
-    [node] = cluster(NO_RATE_LIMITS, lambda it: it.configure(QUOTES), ["--shards=1"], "a").nodes
-    backend, ada = backend_of(node), Rest(node, node.mint("ada"))
+def test_a_quote_outlasts_its_authors_erasure_but_not_the_operators(serve):
+    node = serve()
+    backend, ada = backend_of(node), Rest(node, node.tokens["ada"])
+    node.configure("[tenants.default]\nreport_quotes = true\n")
+    assert "reloaded" in node.reload()
     ada("POST", "/rooms", {"room": "team"})
     seq = ada.publish("team", SECRET, "1")
-    wait_until("the directory is upgraded", lambda: is_quoted_in_new_report(backend, seq))
+    backend("POST", f"/rooms/team/messages/{seq}/reports", {"reason": "a threat"})
 
+    reports = "/rooms/@reports/messages?consistency=linearizable"
     ada("DELETE", f"/rooms/team/messages/{seq}")
-    assert SECRET in str(backend("GET", REPORTS))
+    assert SECRET in str(backend("GET", reports))
 
     config = node.folder.parent / "operator/tigerchat.toml"
     subprocess.run([BINARY, "erase", "--room=team", f"--seq={seq}", "--config", config], check=True, timeout=PATIENCE)
-    assert SECRET not in str(backend("GET", REPORTS))
+    assert SECRET not in str(backend("GET", reports))
 
 
 def test_a_deletion_survives_a_crash_and_leaves_text_only_in_an_immutable_room(cluster):

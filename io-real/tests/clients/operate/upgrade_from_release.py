@@ -237,7 +237,17 @@ def test_an_erase_that_would_leave_quotes_is_refused(tmp_path, monkeypatch, old)
 
         node.configure("[tenants.default]\nreport_quotes = true\n")
         assert "reloaded" in node.reload()
-        assert "does not erase quotes" in site.ctl(*erase, ada.publish("team", "threat", "2"), code=1)
+        site.ctl(*erase, ada.publish("team", "more spam", "2"))
+
+        seq = ada.publish("team", "threat", "3")
+        backend = Rest(node, node.mint("backend", "--server"))
+
+        def is_quoted():
+            ada("POST", f"/rooms/team/messages/{seq}/reports", {})
+            return "threat" in str(backend("GET", "/rooms/@reports/messages?consistency=linearizable"))
+
+        servers.wait_until("the upgrade is complete", is_quoted)
+        assert "unsupported" in site.ctl(*erase, seq, code=1)
         assert "threat" in str(ada("GET", "/rooms/team/messages?consistency=linearizable"))
 
 

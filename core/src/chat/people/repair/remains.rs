@@ -24,7 +24,7 @@ use crate::wire::chat::{Erase, JSON, Key, MessageEvent, Publish, USER_NAME_MAX};
 use crate::wire::codec::Put as _;
 use crate::wire::people::repair::{DELETED_MAX, Deleted, RemainsPlace, admin_command, member_body};
 use crate::wire::people::{Deletion, Quote, REPORTS, person_id};
-use crate::wire::rooms::{Action, Change, Finding, Guard, KIND_MEMBER, KIND_ROOM, Texts};
+use crate::wire::rooms::{Action, Change, Finding, Guard, KIND_MEMBER, KIND_ROOM, Texts, Variant};
 
 /// The entries and members that one answer examines, so that it does not delay commits. A room counts as several.
 const STEPS_MAX: u32 = 2048;
@@ -230,7 +230,9 @@ impl Search<'_, '_> {
         let key = key_of(deleted, room, seq);
         let erase =
             Erase { tenant, room, user: author, key, epoch, seq, author, of, salt: self.salt, now: false };
-        self.put(Action::Moderate(erase), Guard { finding: Finding::of(entry), ..Guard::default() })
+        // The deletion has withdrawn the quotes, and a shard that has lost that repeats it too.
+        let variant = self.chat.rules().accounts.then_some(Variant::WithdrawsQuotes);
+        self.put(Action::Moderate(erase), Guard { finding: Finding::of(entry), variant, ..Guard::default() })
     }
 }
 

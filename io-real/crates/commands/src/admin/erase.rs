@@ -18,7 +18,7 @@ use tigerchat_core::wire::flags::eviction::SESSIONS_FULL;
 use tigerchat_core::wire::flags::pong_client::SHARD_FULL;
 use tigerchat_core::wire::flags::query::LINEARIZABLE;
 use tigerchat_core::wire::frame::{Command, Frame};
-use tigerchat_core::wire::rooms::{Asker, STRICT_RELEASE, encode_erasure, encode_strict_erasure};
+use tigerchat_core::wire::rooms::{Asker, STRICT_RELEASE, encode_erasure, encode_withdrawing_erasure};
 use tigerchat_node::audit::statement::Action;
 use tigerchat_node::control::frames::{Needs, needs};
 use tigerchat_node::control::permits::RENEW_AFTER;
@@ -264,8 +264,8 @@ impl Operator {
         let erase = Erase { tenant, room, user, key, epoch, seq, author, of, salt, now };
         let mut commands = Vec::new();
         let encoded = match &entry {
-            Some(entry) if entry.parent > 0 && self.current()?.release > STRICT_RELEASE => {
-                encode_strict_erasure(erase, entry, &mut commands)
+            _ if self.current()?.release >= Withdrawal::RELEASE => {
+                encode_withdrawing_erasure(erase, entry.as_ref(), &mut commands)
             }
             Some(entry) => encode_erasure(erase, entry, &mut commands),
             None => ChatCommand::Erase(erase).encode(&mut commands),

@@ -108,9 +108,6 @@ fn print_advice(config: &Config) {
             println!("  advice     set {name} = {value} under [node]: without it, {risk}");
         }
     }
-    if let Some(warning) = config.quotes_warning() {
-        println!("  warning    {warning}");
-    }
     for hazard in hazards::all(config) {
         println!("  warning    {}: {}", hazard.text, hazard.remedy);
     }

@@ -362,9 +362,6 @@ pub struct SignedStatement {
     pub statement: Statement,
     pub key: String,
     pub signature: String,
-    /// The program follows its erasure with a withdrawal. It is outside the statement, where 0.1.2 refuses unknown fields.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) withdraws_quotes: bool,
 }
 
 impl Statement {
@@ -395,8 +392,7 @@ impl SignedStatement {
             time,
         };
         let signature = line::sign(signer, &statement.message());
-        let withdraws_quotes = matches!(statement.action, Action::Erase { .. });
-        Self { statement, key: signer.public().to_string(), signature, withdraws_quotes }
+        Self { statement, key: signer.public().to_string(), signature }
     }
 
     /// Whether the key that it names has signed it for this node.

@@ -69,9 +69,6 @@ impl Config {
             ..base.gateway
         };
         let signals: u32 = values.parsed("limits.user_signals_per_second");
-        if let Some(warning) = self.quotes_warning() {
-            tracing::warn!("{warning}");
-        }
         Ok(EdgeOptions {
             limits: base.limits,
             rates: self.rate_limits(),
@@ -88,8 +85,6 @@ impl Config {
             tenants: self.tenants.iter().filter(|it| it.is_served()).map(|it| it.id).collect(),
             reserved_profiles: tenants::ids_with(&self.tenants, |it| it.reserves_profiles),
             quoting_tenants: tenants::ids_with(&self.tenants, |it| it.quotes_reports),
-            formerly_quoting_tenants: tenants::ids_with(&self.tenants, |it| it.quotes_reports.map(|on| !on)),
-            quotes_need_directory: true,
             quotas: tenants::quotas(&self.tenants),
             fair_shares: tenants::fair_shares(if values.parsed("edge.fair_shares") {
                 &self.tenants
@@ -102,20 +97,6 @@ impl Config {
             attachments: base.attachments,
             gateway,
         })
-    }
-
-    /// The warning for a tenant that asks for quotes in a cluster that cannot make them.
-    #[must_use]
-    pub fn quotes_warning(&self) -> Option<&'static str> {
-        let are_withheld = self.tenants.iter().any(|it| it.quotes_reports == Some(true))
-            && !self.values.is_given("cluster.shards")
-            && !self.last_directory().directory().exists();
-        are_withheld.then_some("report_quotes has no effect without a directory: run `tigerctl shard add`")
-    }
-
-    /// Whether the tenant has turned quotes on or off, so that its reports may have some.
-    pub(crate) fn may_have_quotes(&self, tenant: u32) -> bool {
-        self.tenants.iter().any(|it| it.id.0 == tenant && it.quotes_reports.is_some())
     }
 
     fn global_policy(&self, tenant: &tenants::Tenant) -> GlobalPolicy {

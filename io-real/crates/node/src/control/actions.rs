@@ -35,20 +35,7 @@ impl Control {
         if action.changes_members() && self.directory()?.is_some() {
             return Err(self.refuse(&signed, Refusal::placed_by_directory()));
         }
-        self.require_withdrawal(&signed)?;
         self.carry_out(signed, key, progress)
-    }
-
-    /// The `erase` of 0.1.2 would report success, and leave the message's text in the reports that quote it.
-    fn require_withdrawal(&self, signed: &SignedStatement) -> Result<(), Refusal> {
-        let Action::Erase { tenant, .. } = signed.statement.action else { return Ok(()) };
-        if signed.withdraws_quotes || !self.current().config.may_have_quotes(tenant) {
-            return Ok(());
-        }
-
-        let cause =
-            "the tenant has report_quotes, and this program does not erase quotes: use a current tigerctl";
-        Err(self.refuse(signed, Refusal::new(ErrorCode::UpgradePending, cause)))
     }
 
     /// Carries out an action that its caller may take.

@@ -83,7 +83,7 @@ mod tests {
         let [cluster, node, run, time, key, signature] = Default::default();
         let action = Action::TransferLeader { to: Some(1) };
         let statement = Statement { action, cluster, node, operator: "ada".into(), run, shard: None, time };
-        permits.add(SignedStatement { statement, key, signature, withdraws_quotes: false }, now);
+        permits.add(SignedStatement { statement, key, signature }, now);
         assert!(permits.admits(&peer("ada"), &transfer(1), now));
         assert!(!permits.admits(&peer("ada"), &transfer(2), now));
         let mut on_another_shard = transfer(1);

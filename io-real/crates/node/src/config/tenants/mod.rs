@@ -38,7 +38,7 @@ pub(crate) const TENANT_FIELDS: &[Field] = &[
     ("quota_percent", Edges, "1 to 100", "Its share of each of the shard's tables. The default is 100 for a sole tenant, and otherwise 50. With `edge.fair_shares`, a given value also limits its stored bytes and connections."),
     ("user_quota_percent", Edges, "1 to 100", "The [share](../operating/tenants.md#quotas) of one of its users. The default is 10."),
     ("profiles", Edges, "user or server", "Who may change a user's [profile](../clients/people.md#profiles). With `server` it takes a server token. The default is `user`."),
-    ("report_quotes", Edges, "true or false", "Whether a report has a [copy of the reported message](../clients/people.md#quotes), which its author cannot erase. It needs a directory. The default is `false`."),
+    ("report_quotes", Edges, "true or false", "Whether a report has a [copy of the reported message](../clients/people.md#quotes), which its author cannot erase. The default is `false`."),
     ("global_rooms", Edges, "user or server", "Who may create a [global room](../clients/global-rooms.md#create-a-room). The default is `edge.global_rooms`."),
     ("global_prefix", Edges, "the start of a room's name", "The names that are reserved for global rooms. The default is `edge.global_prefix`."),
     ("attachment_size", Edges, "a size such as `25MiB`, up to `5GiB`", "The largest [attachment](../operating/attachments.md). The default is `25MiB`."),
