@@ -213,7 +213,9 @@ impl Chat {
             (Change::Edit { epoch, head }, Some(id)) => {
                 self.edit(turn, entry, id, ReadAt { epoch, head: Seq(head) }, basis, feed)
             }
-            (Change::RemoveFile(removal), Some(id)) => self.remove_file(turn, entry, id, removal, feed),
+            (Change::RemoveFile(removal), Some(id)) => {
+                self.remove_file(turn, entry, id, removal, variant, feed)
+            }
             (Change::Handshake { is_fence }, Some(id)) => {
                 self.add_handshake(turn, entry, id, basis, is_fence, feed)
             }

@@ -9,12 +9,13 @@
 use super::Chat;
 use super::global::erasures_in;
 use super::guards::keyed_entry;
-use super::ids::RoomId;
+use super::ids::{RoomId, Seq};
 use super::messages::erase::BODY_MAX;
 use crate::machine::Unanswered;
 use crate::prefetch::AHEAD;
 use crate::store::history::reader::{Blocks, NoBlocks};
 use crate::store::rows::{RowTable, Source};
+use crate::wire::attachments::AttachmentId;
 use crate::wire::chat::Command;
 use crate::wire::codec::Reader;
 use crate::wire::global::GlobalChange;
@@ -257,6 +258,11 @@ impl Chat {
             }
             (Action::Entry(entry, Change::RemoveFile(removal)), _) => {
                 self.fetch_uploads(source, action.subject(), removal.ids);
+                self.is_remote_file(
+                    source,
+                    self.entry_at(id, Seq(entry.parent)),
+                    &AttachmentId::all(removal.ids)[0],
+                );
                 self.fetch_announced(source, id, &entry);
                 self.fetch_parent(source, id, &entry);
             }

@@ -22,18 +22,56 @@ fn share_file(all: &mut [Region]) -> Value {
     json!({"seq": sent["seq"], "attachment": id})
 }
 
+fn assert_removed(all: &mut [Region], file: &Value) {
+    for region in all {
+        for method in ["download", "attachment_remove"] {
+            let error = region.call("ada", method, file.clone()).unwrap_err();
+            assert_eq!(error["name"], "attachment_unknown", "{method} in {}", region.name);
+        }
+    }
+}
+
 #[test]
-fn another_region_names_the_remedy_and_gets_the_removal_from_the_sending_one() {
+fn a_removal_in_any_region_ends_the_file_in_all() {
+    for remover in [EU, US] {
+        let all = &mut regions::<3>();
+        let file = share_file(all);
+        all[US].ok("ada", "download", file.clone());
+
+        all[remover].ok("ada", "attachment_remove", file.clone());
+        assert_converged(all);
+        assert_eq!(all[EU].bodies(), json!([{"attachments": [], "text": "mine"}]));
+        assert_removed(all, &file);
+    }
+}
+
+#[test]
+fn a_removal_arrives_even_if_its_edit_is_erased() {
     let all = &mut regions::<2>();
     let file = share_file(all);
 
-    let error = all[US].call("ada", "attachment_remove", file.clone()).unwrap_err();
-    assert_eq!(error["name"], "attachment_unknown");
-    assert!(error.to_string().contains("remove the file there, or erase the message"), "{error}");
-
-    all[EU].ok("ada", "attachment_remove", file);
+    let edit = all[US].ok("ada", "attachment_remove", file.clone());
+    all[US].ok("ada", "erase", json!({"seq": edit["seq"]}));
     assert_converged(all);
-    assert_eq!(all[US].bodies(), json!([{"attachments": [], "text": "mine"}]));
+    assert_removed(all, &file);
+}
+
+#[test]
+fn a_removal_in_another_region_spares_the_file_of_another_message() {
+    let all = &mut regions::<2>();
+    let file = share_file(all);
+    let id = &file["attachment"];
+    let plain = all[EU].ok("ada", "publish", json!({"body": "none"}));
+    let naming = all[EU].ok("ada", "publish", json!({"body": {"attachments": [{"id": id}]}}));
+    heal(all);
+
+    let refused = all[US].call("ada", "attachment_remove", json!({"seq": plain["seq"], "attachment": id}));
+    assert_eq!(refused.unwrap_err()["name"], "attachment_unknown");
+    all[US].ok("ada", "attachment_remove", json!({"seq": naming["seq"], "attachment": id}));
+    heal(all);
+    for region in all {
+        region.ok("ada", "download", file.clone());
+    }
 }
 
 #[test]

@@ -287,12 +287,13 @@ pub(super) fn find(
     let is_own = chat.has_scope(source, room, id.scope);
     let found = is_own.then(|| chat.attachment(source, chat.room_row(room).tenant, id)).flatten();
     let is_served = found.is_some_and(|it| it.room == room && chat.serves_attachment(source, &it));
-    // Only the region with a message's rows removes its files.
+    // The flag is set only in the region that has had the rows of the message's files.
     let may_be_remote = is_own
         && found.is_none()
         && seq > 0
         && id.is_global()
         && chat.is_global(room)
+        && !chat.has_removal_of(source, chat.entry_at(room, Seq(seq)), id)
         && !chat.summary(source, chat.entry_at(room, Seq(seq))).shows(FILE_REMOVED);
     source.check()?;
     if may_be_remote {

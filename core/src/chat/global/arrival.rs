@@ -20,6 +20,7 @@ use crate::chat::tables::records::global_excess;
 use crate::chat::tables::{GlobalRow, Row as _};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
+use crate::wire::attachments::AttachmentId;
 use crate::wire::chat::{Command, JSON, KIND_ERASURE, KIND_MESSAGE, Key, Publish};
 use crate::wire::codec::Put as _;
 use crate::wire::entry::Digest;
@@ -39,6 +40,8 @@ pub(crate) struct Arrival<'a> {
     pub(super) entry: Publish<'a>,
     /// The source's time.
     pub(super) clock: u64,
+    /// The files that an edit removes from its message.
+    pub(super) removed_files: &'a [AttachmentId],
 }
 
 impl<'a> Arrival<'a> {
@@ -63,6 +66,7 @@ impl<'a> Arrival<'a> {
                 body,
             },
             clock: 0,
+            removed_files: &[],
         }
     }
 
@@ -98,7 +102,7 @@ impl Chat {
         id: Option<RoomId>,
         arrival: &Arrival<'_>,
     ) -> Result<(), ErrorCode> {
-        let Arrival { item, entry, clock } = arrival;
+        let Arrival { item, entry, clock, .. } = arrival;
         // Stamps never go back, so they are accepted once the source's clock has been corrected.
         if item.id().stamp().min(*clock) > turn.now.saturating_add(AHEAD_MAX) {
             return Err(ErrorCode::StampAhead);
@@ -195,7 +199,10 @@ impl Chat {
                 item.facts().for_each(|fact| self.put_fact(id, &fact));
                 self.apply_facts(turn, id, item, feed);
             }
-            _ => self.take_content(turn, id, message, arrival, feed)?,
+            _ => {
+                self.take_content(turn, id, message, arrival, feed)?;
+                message.inspect(|message| self.take_removal(*message, arrival));
+            }
         }
         Ok(true)
     }
@@ -408,6 +415,18 @@ impl Chat {
         }
         self.announce_mentions(id, &entry, start, feed);
         Ok(())
+    }
+
+    /// Removes the files of the edit that has just been appended. Those of an erased message have ended already.
+    fn take_removal(&mut self, message: MessageId, arrival: &Arrival<'_>) {
+        let Arrival { entry, removed_files, .. } = arrival;
+        if entry.kind == KIND_EDIT
+            && !removed_files.is_empty()
+            && self.summary(&mut Source::fetched(), message).flags & ERASED == 0
+        {
+            self.end_files(entry.tenant, message, removed_files);
+            self.record_removal(message, self.newest_entry(message.room), removed_files);
+        }
     }
 
     fn add_imported_part(&mut self, message: MessageId, entry: &Publish<'_>, added: MessageId) {

@@ -116,6 +116,6 @@ impl Chat {
 
         // The log has the item's text.
         self.forest.note_removal();
-        self.take_item(turn, id, &Arrival { item: &item, entry, clock: arrival.clock }, feed)
+        self.take_item(turn, id, &Arrival { item: &item, entry, ..*arrival }, feed)
     }
 }

@@ -52,7 +52,15 @@ struct Items {
 impl Items {
     /// Returns false if it does not fit.
     fn put(&mut self, item: &Item<'_>) -> bool {
+        self.put_with(None, item)
+    }
+
+    /// Adds an item together with the files that it removes, or neither.
+    fn put_with(&mut self, removed_files: Option<&[u8]>, item: &Item<'_>) -> bool {
         let before = self.bytes.len();
+        if let Some(ids) = removed_files {
+            Item::before_removal(self.end, ids).encode(&mut self.bytes).expect(NEVER_FULL);
+        }
         item.encode(&mut self.bytes).expect(NEVER_FULL);
         self.has_more |= before > 0 && self.bytes.len() > self.most;
 
@@ -355,13 +363,10 @@ impl Chat {
         };
 
         let content = entry.erased.as_ref().map_or(entry.body, |digest| &digest.0);
-        items.put(&Item {
-            head,
-            author: entry.author,
-            content_type: entry.content_type,
-            content,
-            facts: &facts,
-        });
+        let item =
+            Item { head, author: entry.author, content_type: entry.content_type, content, facts: &facts };
+        let removed_files = (entry.kind == KIND_EDIT).then(|| self.files_removed_by(source, own)).flatten();
+        items.put_with(removed_files.as_deref(), &item);
     }
 }
 

@@ -17,6 +17,7 @@ use crate::chat::state::{Chat, Done, Turn};
 use crate::chat::tables::{self, CopyState, Details, GlobalRow, Row as _};
 use crate::errors::ErrorCode;
 use crate::store::rows::Source;
+use crate::wire::attachments::AttachmentId;
 use crate::wire::chat::{Command, KIND_ERASURE, KIND_MESSAGE, Outcome};
 use crate::wire::global::{
     Batch, BatchHead, GlobalChange, IS_ERASED, IS_UNANNOUNCED, Intent, Item, KIND_STATE, PeerPosition, Place,
@@ -61,6 +62,22 @@ fn passed(batch: &Batch<'_>, at: Place) -> Result<usize, ErrorCode> {
         return Err(ErrorCode::ImportReplayed);
     }
     batch.items().position(|item| item.head.place == at).map(|nth| nth + 1).ok_or(ErrorCode::ImportMisplaced)
+}
+
+/// The items after the skipped ones, each with the files that it removes.
+fn with_removals<'a>(
+    batch: &Batch<'a>,
+    skipped: usize,
+    knows_removals: bool,
+) -> impl Iterator<Item = (Item<'a>, &'a [AttachmentId])> + use<'a> {
+    let mut items = batch.items().skip(skipped);
+    core::iter::from_fn(move || {
+        let item = items.next()?;
+        match item.removed_files().filter(|_| knows_removals) {
+            Some(ids) => Some((items.next()?, ids)),
+            None => Some((item, &[][..])),
+        }
+    })
 }
 
 /// Each entry of an import has its own index and time.
@@ -133,9 +150,10 @@ impl Chat {
         }
 
         let skipped = if batch.intent == Intent::Entries { passed(batch, place)? } else { 0 };
-        for (nth, item) in batch.items().skip(skipped).enumerate() {
+        for (nth, (item, removed_files)) in with_removals(batch, skipped, turn.rules.content).enumerate() {
             let turn = after_entries(turn, count);
-            let arrival = Arrival { clock: batch.head.clock.get(), ..Arrival::new(subject, &item) };
+            let arrival =
+                Arrival { clock: batch.head.clock.get(), removed_files, ..Arrival::new(subject, &item) };
             let copy =
                 *id.insert(id.map_or_else(|| self.add_copy(turn, &arrival, batch.head, theirs, feed), Ok)?);
             match self.take_arrival(turn, copy, &arrival, feed) {
@@ -311,6 +329,9 @@ impl Chat {
         for item in batch.items() {
             let target = id.and_then(|id| self.fetch_item(source, id, &item, edits));
             self.fetch_returned_uploads(source, subject.tenant, &item, batch.head.to);
+            for file in item.removed_files().unwrap_or_default() {
+                self.attachment(source, subject.tenant, file);
+            }
 
             let list = mention_list(&item);
             if !list.is_empty() || item.head.kind == KIND_EDIT {

@@ -239,7 +239,8 @@ impl Search<'_> {
         let chat = self.chat;
         let message = chat.entry_at(touched.id, Seq(seq));
         let mut source = Source::new(self.blocks);
-        let has_removal = chat.summary(&mut source, message).shows(FILE_REMOVED)
+        let has_rows = chat.summary(&mut source, message).shows(FILE_REMOVED);
+        let has_removal = (has_rows || chat.has_any_removal(&mut source, message))
             && !chat.is_erased_message(&mut source, message);
         let kept = Vec::from_iter(chat.files_of(&mut source, message).iter().map(AttachmentId::short_name));
         source.check()?;
@@ -247,12 +248,12 @@ impl Search<'_> {
             return Ok(());
         }
 
-        if chat.is_retained(message) && !chat.is_foreign(touched.id) {
+        if has_rows && chat.is_retained(message) && !chat.is_foreign(touched.id) {
             let change = self.in_room(touched.id, LostKind::RemoveFiles, &kept.join(" "));
             return self.report_for_entry(touched, seq, change);
         }
 
-        // A sweep may have taken the other files too, so the operator decides.
+        // A sweep may have taken the other files too, or another region has their rows, so the operator decides.
         let what = format!("any removal of a file from message {seq}");
         let change = self.in_room(touched.id, LostKind::Other, &what);
         self.sink.change(change);

@@ -1,22 +1,23 @@
 //! The removal of one file from a message that stays.
 //!
 //! Invariant: the file ends in the same op as the edit that takes it out of the body, and that edit undoes no other.
+//! In a global room, the region with the file's rows ends it in the op that imports the edit.
 
 use alloc::vec::Vec;
 
 use crate::chat::entries::Stored;
-use crate::chat::ids::{RoomId, Seq};
+use crate::chat::ids::{MessageId, RoomId, Seq};
 use crate::chat::messages::ReadAt;
 use crate::chat::rows::attachments::Attachment;
 use crate::chat::rows::messages::FILE_REMOVED;
-use crate::chat::{Chat, Refusal, Turn, name_excess};
+use crate::chat::{Chat, Refusal, Turn, name_excess, tables};
 use crate::errors::ErrorCode;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::attachments::{AttachmentId, FileRemoval};
 use crate::wire::chat::{JSON, Outcome, Publish};
-use crate::wire::rooms::{Role, fingerprint};
+use crate::wire::rooms::{Role, Variant, fingerprint};
 
 impl Chat {
     #[cold]
@@ -26,6 +27,7 @@ impl Chat {
         entry: &Publish<'_>,
         room: RoomId,
         removal: FileRemoval<'_>,
+        variant: Option<Variant>,
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
         if !turn.rules.content {
@@ -45,22 +47,41 @@ impl Chat {
             return Err(ErrorCode::RoomChanged.into());
         }
 
-        // A body can name any id as a preview, so only this message's files are removed.
         let ids = AttachmentId::all(removal.ids);
-        let is_attached = |it: &Attachment| it.message() == message && !it.is_removed();
-        self.attachment(source, entry.tenant, &ids[0])
-            .filter(is_attached)
-            .ok_or(ErrorCode::AttachmentUnknown)?;
-        for id in ids {
-            if let Some(attachment) = self.attachment(source, entry.tenant, id).filter(is_attached) {
-                self.put_removed(entry.tenant, id, attachment);
+        let reaches_peers =
+            tables::global(&self.forest, room).is_some_and(tables::GlobalRow::are_peers_upgraded);
+        if self.file_of(entry.tenant, message, &ids[0]).is_none() {
+            if variant != Some(Variant::NamesFile) || !self.is_remote_file(source, message, &ids[0]) {
+                return Err(ErrorCode::AttachmentUnknown.into());
+            }
+            if !reaches_peers {
+                return Err(ErrorCode::UpgradePending.into());
             }
         }
 
-        self.change_summary(message, &mut |summary| summary.flags |= FILE_REMOVED);
+        self.end_files(entry.tenant, message, ids);
+        if reaches_peers {
+            self.record_removal(message, self.next_entry(room), ids);
+        }
         self.store_edit(message, entry);
         self.index_copy(removal.author, Some(removal.person), entry.user, self.next_entry(room));
         Ok(self.append_as(turn, entry, Stored { body: Some(removal.body), ..Stored::default() }, room, feed))
+    }
+
+    fn file_of(&self, tenant: TenantId, message: MessageId, id: &AttachmentId) -> Option<Attachment> {
+        self.attachment(&mut Source::fetched(), tenant, id)
+            .filter(|it| it.message() == message && !it.is_removed())
+    }
+
+    /// A body can name any id, so only this message's files are removed.
+    #[cold]
+    pub(in crate::chat) fn end_files(&mut self, tenant: TenantId, message: MessageId, ids: &[AttachmentId]) {
+        for id in ids {
+            if let Some(attachment) = self.file_of(tenant, message, id) {
+                self.put_removed(tenant, id, attachment);
+                self.change_summary(message, &mut |summary| summary.flags |= FILE_REMOVED);
+            }
+        }
     }
 
     fn check_removal_edit(&self, turn: Turn, room: RoomId, edit: &Publish<'_>) -> Result<(), ErrorCode> {

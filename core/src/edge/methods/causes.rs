@@ -39,9 +39,9 @@ pub(crate) fn refusal_of_write(error: ErrorCode, outcome: &Outcome, action: &Act
         (ErrorCode::RoomChanged, Action::Entry(_, Change::RemoveFile(_))) => {
             Some("an edit or an erasure came first; nothing was done")
         }
-        (ErrorCode::AttachmentUnknown, Action::Entry(_, Change::RemoveFile(_))) => Some(
-            "the message has no such file here; if it was sent in another region, remove the file there, or erase the message",
-        ),
+        (ErrorCode::AttachmentUnknown, Action::Entry(_, Change::RemoveFile(_))) => {
+            Some("the message has no such file")
+        }
         (ErrorCode::Forbidden, Action::Plain(ChatCommand::Publish(_))) if seq > 0 => {
             return Refusal::because(
                 error,

@@ -3,7 +3,7 @@
 //! Invariant: the edge writes the edit's body, so a moderator can change nothing but the list of files.
 
 use alloc::collections::BTreeMap;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use serde_json::value::RawValue;
@@ -15,9 +15,10 @@ use crate::edge::upstream::{Answer, Question, Step};
 use crate::errors::ErrorCode;
 use crate::wire::attachments::{AttachmentId, FileRemoval};
 use crate::wire::chat::{Key, MessageEvent, Query};
+use crate::wire::hex::Hex;
 use crate::wire::page::{PageQuery, Span};
 use crate::wire::people::person_id;
-use crate::wire::rooms::{Annotation, Change, Finding, fingerprint};
+use crate::wire::rooms::{Annotation, Change, Finding, Guard, Variant, fingerprint};
 
 pub(super) const AUTHOR_OR_MODERATOR: &str =
     "removing another user's file needs a moderator whose token has the right `manage`";
@@ -75,9 +76,17 @@ impl Call<'_> {
             body: &body,
         };
 
+        let is_named = [found, current].iter().flatten().any(|it| names_file(it.body, &file.id));
+        let guard =
+            Guard { variant: (file.id.is_global() && is_named).then_some(Variant::NamesFile), ..guard };
         let request = [FileRemoval::MARK, file.id.as_bytes()].concat();
         self.submit_entry(key, (file.seq, &request), Change::RemoveFile(removal), guard)
     }
+}
+
+fn names_file(body: &[u8], id: &AttachmentId) -> bool {
+    let text = Hex(id.as_bytes()).to_string();
+    body.windows(text.len()).any(|part| part == text.as_bytes())
 }
 
 /// The latest edit in a page of one message.

@@ -9,6 +9,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use super::{EntryId, Provenance, REGIONS_MAX, Roles};
 use crate::pool::Full;
+use crate::wire::attachments::{AttachmentId, FileRemoval};
 use crate::wire::codec::{Malformed, Put, Reader};
 
 const VERSION: u8 = 1;
@@ -21,6 +22,8 @@ pub(crate) const IS_UNANNOUNCED: u8 = 2;
 pub(crate) const LACKS_MENTIONS: u8 = 4;
 /// The content of this item of state is the room's [identity](super::RoomIdentity).
 pub(super) const IS_IDENTITY: u8 = 8;
+/// The content of this item of state is the ids of the files that the next item removes. Before release 4, a region ignores it.
+const REMOVES_FILES: u8 = 16;
 /// This message mentions the whole room. Before release 4, a region ignores the flag.
 pub(crate) const MENTIONS_ALL: u8 = 64;
 /// The rank of what a room's creation has set. A role has it as its `number`, and a setting as its `code`.
@@ -166,6 +169,19 @@ impl<'a> Item<'a> {
     /// Whether it is the item of state that stands for the erasure of the entry with its id.
     pub(crate) fn is_erasure_record(&self) -> bool {
         self.head.kind == KIND_STATE && self.has(IS_UNANNOUNCED)
+    }
+
+    /// The item that precedes the edit of a removal. It repeats the place before it, so no import resumes between the two.
+    pub(crate) fn before_removal(place: Place, ids: &'a [u8]) -> Self {
+        let head = ItemHead { place, flags: REMOVES_FILES, ..ItemHead::default() };
+        Self { head, content: ids, ..Self::default() }
+    }
+
+    /// The files that the next item removes.
+    pub(crate) fn removed_files(&self) -> Option<&'a [AttachmentId]> {
+        (self.head.kind == KIND_STATE && self.has(REMOVES_FILES))
+            .then(|| AttachmentId::all(self.content))
+            .filter(|ids| ids.len() <= FileRemoval::IDS_MAX)
     }
 
     pub(crate) fn facts(&self) -> impl Iterator<Item = Fact<'a>> + use<'a> {

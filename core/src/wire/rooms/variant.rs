@@ -18,6 +18,8 @@ pub(crate) enum Variant {
     AppointsOwner,
     /// The sender of an erasure, or of a deletion's progress, also withdraws the quotes.
     WithdrawsQuotes,
+    /// The message names the file of a removal. That decides in a region which lacks the file's rows.
+    NamesFile,
     Deletion(DeletionMode),
 }
 
@@ -29,6 +31,7 @@ impl Variant {
             Self::WantsSuccessor => 3,
             Self::AppointsOwner => 4,
             Self::WithdrawsQuotes => 5,
+            Self::NamesFile => 6,
             Self::Deletion(mode) => DELETION | mode.0,
         }
     }
@@ -40,6 +43,7 @@ impl Variant {
             3 => Self::WantsSuccessor,
             4 => Self::AppointsOwner,
             5 => Self::WithdrawsQuotes,
+            6 => Self::NamesFile,
             DELETION.. => Self::Deletion(DeletionMode(code & !DELETION)),
             _ => return Err(Malformed),
         })
