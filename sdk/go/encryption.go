@@ -13,6 +13,10 @@ type Device struct {
 	// KeyPackages counts its one-time packages, and LastResort says whether it has one of last resort.
 	KeyPackages int  `json:"key_packages"`
 	LastResort  bool `json:"last_resort"`
+	// Used is the time of its last update, or zero if that precedes shard release 4. It is Idle 90 days later.
+	Used  UnixNano `json:"used,string,omitzero"`
+	Idle  bool     `json:"idle,omitzero"`
+	Label []byte   `json:"label,omitempty"`
 }
 
 // UserDevices are the devices of one user.
@@ -37,6 +41,8 @@ type DeviceUpdate struct {
 	KeyPackages [][]byte `json:"key_packages,omitempty"`
 	// Replace drops the earlier one-time packages.
 	Replace bool `json:"replace,omitzero"`
+	// Label has up to 200 bytes, which all users of the tenant can read.
+	Label []byte `json:"label,omitempty"`
 }
 
 // ClaimedPackage is the result of [API.ClaimKeyPackage]. KeyPackage is nil if the device has none.
@@ -64,6 +70,11 @@ func (a API) SetDevice(ctx context.Context, device string, update DeviceUpdate) 
 // RemoveDevice removes a device. Another user's needs a server token.
 func (a API) RemoveDevice(ctx context.Context, user, device string) (Commit, error) {
 	return invoke[Commit](ctx, a, "device_remove", object{"user": user, "device": device})
+}
+
+// RemoveDevicePermanently also refuses the id from now on, even if no device has it.
+func (a API) RemoveDevicePermanently(ctx context.Context, user, device string) (Commit, error) {
+	return invoke[Commit](ctx, a, "device_remove", object{"user": user, "device": device, "permanent": true})
 }
 
 // Devices lists the devices of 1 to 100 users, in order.

@@ -128,6 +128,9 @@ pub(crate) struct Rules {
     pub(crate) indexes_authors: bool,
     /// An erased entry of any kind is marked in its summary. Before, only a message is.
     pub(crate) marks_erased_entries: bool,
+    /// Devices have labels and times of use, removals are remembered, one-time packages end with their cluster's id, and a
+    /// blocked user's handshakes are small.
+    pub(crate) device_records: bool,
 }
 
 /// The rules by release. A command carries a reference to them, which is cheaper to copy than the fields.
@@ -194,6 +197,7 @@ impl Rules {
             sector_maps: release >= 4,
             indexes_authors: release >= 4,
             marks_erased_entries: release >= 4,
+            device_records: release >= 4,
         }
     }
 }

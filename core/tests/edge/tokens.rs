@@ -282,3 +282,21 @@ fn a_refused_token_in_a_header_tells_whether_to_retry() {
         assert_eq!(harness.closed(0).last(), Some(&(connection, why)));
     }
 }
+
+#[test]
+fn removing_a_device_needs_the_right_to_write() {
+    let mut harness = harness();
+    let cases = [
+        (false, json!({"*": ["read"]}), false),
+        (false, json!({"lobby": ["write"]}), true),
+        (true, json!({"lobby": ["write"]}), false),
+        (true, json!({"*": ["write"]}), true),
+    ];
+    for (id, (is_restricted, cap, is_allowed)) in (1..).zip(cases) {
+        harness.edge(0).restrict_device_removal(is_restricted);
+        let scoped = token(&harness, "own", json!({"cap": cap}));
+        let (ada, _) = log_in(&mut harness, id, &scoped);
+        let reply = call(&mut harness, ada, json!({"device_remove": {"device": "0".repeat(32)}}));
+        assert_eq!(reply["error"]["name"] == "forbidden", !is_allowed, "{reply}");
+    }
+}

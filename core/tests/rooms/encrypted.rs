@@ -81,3 +81,16 @@ fn a_pair_has_two_direct_rooms_and_a_block_applies_to_both() {
     bob.ok(harness, "block", json!({"user": "ada"}));
     assert_eq!(ada.error(harness, "publish", json!({"room": rooms[1], "body": 0, "basis": 1})), "blocked");
 }
+
+#[test]
+fn a_blocked_user_sends_only_small_handshakes() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    let room = ada.ok(harness, "direct_open", json!({"users": ["bob"], "encrypted": true}))["room"].take();
+    let of_length = |length: usize| json!({"room": room, "basis": 1, "data": "A".repeat(length)});
+    ada.ok(harness, "block", json!({"user": "bob"}));
+
+    assert_eq!(bob.error(harness, "handshake", of_length(600)), "blocked");
+    bob.ok(harness, "handshake", of_length(536));
+    ada.ok(harness, "handshake", of_length(600));
+}

@@ -464,6 +464,11 @@ export interface ListedDevice {
   version: number;
   key_packages: number;
   last_resort: boolean;
+  /** The time of its last update, unless that precedes shard release 4. */
+  used?: U64;
+  /** It has had no update for 90 days. */
+  idle?: boolean;
+  label?: string;
 }
 
 interface Applied extends Op {
@@ -523,8 +528,8 @@ interface HandWrittenMethods {
   import: [InRoom & { batch: string }, Op & { position: string; imported: number }];
   confirm: [InRoom & { to: string; position: string }, Applied];
   handshake: [Keyed & { basis: U64Like; data: string; fence?: boolean; epoch?: U64Like; idempotency_key?: string }, Committed];
-  device_set: [{ device: string; version: number; certificate?: string; last_resort?: string; key_packages?: string[]; replace?: boolean }, Applied];
-  device_remove: [{ device: string; user?: string }, Applied];
+  device_set: [{ device: string; version: number; certificate?: string; last_resort?: string; key_packages?: string[]; replace?: boolean; label?: string }, Applied];
+  device_remove: [{ permanent?: boolean; device: string; user?: string }, Applied];
   devices: [ReadOptions & { users: readonly string[] }, Op & { users: { user: string; devices: ListedDevice[] }[]; more: boolean }];
   key_package_claim: [{ user: string; device: string }, Op & { key_package?: string; last_resort?: boolean }];
   upload: [

@@ -302,6 +302,12 @@ pub trait Commands {
         Empty::discard(self.call("device_remove", &Params::user(user).with("device", device)))
     }
 
+    /// Removes a device, and refuses its id from now on, even if no device has it.
+    fn device_remove_permanently(&self, user: &str, device: &str) -> Pending<()> {
+        let params = Params::user(user).with("device", device).with("permanent", &true);
+        Empty::discard(self.call("device_remove", &params))
+    }
+
     /// The devices of 1 to 100 users.
     fn devices(&self, users: &[&str]) -> Pending<DevicePage> {
         self.call("devices", &Params::default().with("users", users))

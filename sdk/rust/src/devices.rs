@@ -26,6 +26,11 @@ impl DeviceUpdate {
         Self(self.0.with("last_resort", package))
     }
 
+    /// Up to 200 bytes, which all users of the tenant can read.
+    pub fn label(self, label: &str) -> Self {
+        Self(self.0.with("label", label))
+    }
+
     /// Adds up to 8 one-time packages, or replaces the earlier ones with them.
     pub fn key_packages(self, packages: &[&str], replaces: bool) -> Self {
         Self(self.0.with("key_packages", packages).with("replace", &replaces))
@@ -69,6 +74,14 @@ pub struct Device {
     pub key_packages: u32,
     /// It has a last-resort package.
     pub last_resort: bool,
+    /// The time of its last update in Unix nanoseconds, or zero if that precedes shard release 4.
+    #[serde(default, deserialize_with = "json::number")]
+    pub used: u64,
+    /// It has had no update for 90 days.
+    #[serde(default)]
+    pub idle: bool,
+    /// In base64.
+    pub label: Option<String>,
 }
 
 /// The result of a claim.

@@ -1780,6 +1780,9 @@ pub struct DeviceSetRequest {
     /// Drops the earlier one-time packages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replace: Option<bool>,
+    /// Up to 200 bytes in base64, which all users of the tenant can read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -1789,6 +1792,9 @@ pub struct DeviceRemoveRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     pub device: String,
+    /// Refuses the id from now on, even if no device has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub permanent: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -1834,6 +1840,12 @@ pub struct Device {
     /// The number of its one-time packages, and whether it has one of last resort.
     pub key_packages: u32,
     pub last_resort: bool,
+    /// The time of its last update, in Unix nanoseconds. Absent if that precedes shard release 4.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
+    pub used: Option<u64>,
+    /// It has had no update for 90 days.
+    pub idle: Option<bool>,
+    pub label: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]

@@ -246,9 +246,9 @@ methods! {
     Handshake       handshake         Room       Read          (Encryption)  (Keyed Conditional)
         [room key idempotency_key basis data fence epoch]
     DeviceSet       device_set        Tenant     Any           (Encryption)  (Repeatable)
-        [device version certificate last_resort key_packages replace]
+        [device version certificate last_resort key_packages replace label]
     DeviceRemove    device_remove     Tenant     Any           (Encryption)  (Repeatable)
-        [user device]
+        [user device permanent]
     Devices         devices           Tenant     Any           (Encryption)  (Repeatable)
         [users floor floors consistency]
     KeyPackageClaim key_package_claim Tenant     Any           (Encryption)  (Repeatable)

@@ -98,9 +98,9 @@ fn loss_of_person(change: &PersonChange<'_>) -> Loss {
         PersonChange::MarkQuoted => Report("marks of quoted rooms"),
         PersonChange::ClearTexts => Report("removals of a deleted user's titles"),
         PersonChange::Device(_, change) => match change {
-            DeviceChange::Remove => Repeat(Topic::Devices),
+            DeviceChange::Remove | DeviceChange::RemovePermanently => Repeat(Topic::Devices),
             DeviceChange::Set(_) => Report("new devices and key packages"),
-            DeviceChange::Claim => Report("claims of key packages"),
+            DeviceChange::Claim(_) => Report("claims of key packages"),
         },
         PersonChange::Repair(repair) => match repair {
             Repair::Block { .. } => Repeat(Topic::Blocks),

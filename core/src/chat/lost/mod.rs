@@ -57,7 +57,7 @@ pub enum LostKind {
     /// time of the last op that counts as part of both histories.
     Devices,
     Device,
-    /// No change: the time is that of a later op in the file's log, which may have added a device.
+    /// No change: the time is that of a later op of the file, which may have added a device.
     DeviceWrite,
     /// The number is the entry's sequence.
     Erase,
@@ -405,9 +405,9 @@ impl Search<'_> {
         Ok(source.check()?)
     }
 
-    /// Only the log can show that the file never had a device, so one that is older than the log counts as shared.
+    /// Before release 4, only the log can show that the file never had a device, so an older device counts as shared.
     fn devices_shared_until(&self) -> u64 {
-        if self.log.fork_time.is_some() {
+        if self.log.fork_time.is_some() || self.chat.rules().device_records {
             return self.since;
         }
 
@@ -415,7 +415,7 @@ impl Search<'_> {
         self.since.max(before_log.unwrap_or(self.chat.timestamp))
     }
 
-    /// A device's removal leaves no row, so all devices that are left are reported.
+    /// A device's removal may leave no row, so all devices that are left are reported.
     fn users(&mut self, table: UserTable, kind: LostKind) -> Result<(), Unanswered> {
         let chat = self.chat;
         let since = self.earliest();
@@ -445,7 +445,11 @@ impl Search<'_> {
                     number: shared_until,
                     ..LostChange::of(LostKind::Devices, subject)
                 });
-                for &(_, time) in log.device_writes.iter().filter(|(it, _)| *it == tenant) {
+                let mut writes = chat.additions_of_removed_devices(&mut source, tenant);
+                writes.retain(|time| *time > shared_until);
+                writes
+                    .extend(log.device_writes.iter().filter(|(it, _)| *it == tenant).map(|(_, time)| *time));
+                for time in writes {
                     self.sink.change(LostChange { time, ..LostChange::of(LostKind::DeviceWrite, subject) });
                 }
             }

@@ -68,7 +68,7 @@ impl Chat {
         let outcome = self.revoke(turn, subject, keep_s, feed)?;
         let owner = &person_id(person.tenant, person.user);
         self.delete_profile(owner);
-        self.remove_devices(owner, 0..=u64::MAX);
+        self.remove_devices(owner, u64::MAX);
 
         match self.deletion(&mut Source::fetched(), person).filter(|earlier| !earlier.is_done()) {
             Some(earlier) if earlier.mode.covers(mode) => return Ok(outcome),

@@ -9,6 +9,7 @@ mod devices;
 mod mentions;
 mod profiles;
 mod recipients;
+mod removed_devices;
 mod repair;
 mod titles;
 
@@ -23,6 +24,7 @@ use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::chat::Outcome;
+use crate::wire::people::devices::DeviceChange;
 use crate::wire::people::{DeletionMode, Level, PeopleQuery, PersonChange, person_id};
 use crate::wire::rooms::{Subject, Variant};
 
@@ -114,7 +116,8 @@ impl Chat {
             PersonChange::Repair(ref repair) => self.fetch_repair(source, subject, repair),
             PersonChange::Block { user, .. } => self.fetch_block(source, person.into(), user),
             PersonChange::Profile(_) => self.fetch_profile(source, id),
-            PersonChange::Device(..) => self.fetch_devices(source, id),
+            PersonChange::Device(_, DeviceChange::Claim(_)) => self.fetch_devices(source, id),
+            PersonChange::Device(..) => self.fetch_devices_and_removals(source, id),
             PersonChange::Delete { .. } => {
                 self.fetch_profile(source, id);
                 self.fetch_devices(source, id);
@@ -182,7 +185,7 @@ pub(super) fn answer(
         PeopleQuery::Deletion { tenant, user, after, rooms_after } => {
             deletion::describe(chat, source, Person { tenant, user }, after, rooms_after, page);
         }
-        PeopleQuery::Devices { ids } => devices::list(chat, source, ids, page),
+        PeopleQuery::Devices { ids, with_use } => devices::list(chat, source, ids, with_use, page),
         PeopleQuery::Package { tenant, user, place, device } => {
             devices::package(chat, source, Person { tenant, user }, device, place as u8, page);
         }

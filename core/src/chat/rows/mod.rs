@@ -114,6 +114,10 @@ pub(super) enum Tag {
     Withdrawn = 74,
     /// A moderator's edit that repeats the text of a message, by that message's author.
     Copied = 80,
+    /// A device's label and last use.
+    DeviceUse = 90,
+    /// A device that was removed.
+    RemovedDevice = 91,
     /// An emoji with its count.
     Emoji = TEXT,
     /// A piece of a profile's field.

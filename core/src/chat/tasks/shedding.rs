@@ -22,7 +22,7 @@ const ROWS_MAX: u64 = 256;
 /// The most bytes that the removal of one of these rows writes.
 const TOMBSTONE_BYTES: u64 = 320;
 /// The rows whose keys begin with a tenant, in order, and whether only its first shard has them.
-const TAGS: [(Tag, bool); 8] = [
+const TAGS: [(Tag, bool); 10] = [
     (Tag::Block, false),
     (Tag::Counts, false),
     (Tag::Deletion, true),
@@ -30,6 +30,8 @@ const TAGS: [(Tag, bool); 8] = [
     (Tag::Kept, true),
     (Tag::Device, true),
     (Tag::Package, true),
+    (Tag::DeviceUse, true),
+    (Tag::RemovedDevice, true),
     (Tag::Profile, true),
 ];
 
@@ -89,7 +91,10 @@ impl Chat {
         source: &mut Source<'_>,
         steps: &mut Vec<Step>,
     ) -> Option<Bytes> {
-        let (tag, is_of_home) = TAGS.into_iter().find(|(tag, _)| cursor.first() <= Some(&(*tag as u8)))?;
+        // The cursor is stored, so an earlier release must not stop at later tags.
+        let exists = |tag| self.rules().device_records || !matches!(tag, Tag::DeviceUse | Tag::RemovedDevice);
+        let (tag, is_of_home) =
+            TAGS.into_iter().find(|(tag, _)| exists(*tag) && cursor.first() <= Some(&(*tag as u8)))?;
         let prefix = [tag as u8];
         let mut next = concat(&[&[tag as u8 + 1]]);
         source.scan(

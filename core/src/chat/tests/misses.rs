@@ -345,14 +345,14 @@ fn a_miss_undoes_a_command_about_rooms_and_members() {
 fn a_miss_undoes_a_command_about_a_user() {
     let mut shard = Harness::of_release(RELEASE);
     shard.create_team(RoomKind::Open, None);
-    let device = DeviceChange::Set(DeviceUpdate { version: 1, replaces: false, fields: &[] });
+    let device = DeviceChange::Set(DeviceUpdate { version: 1, ..DeviceUpdate::default() });
     let mut probe = |change| shard.probe(&encode(Action::Person(BOB, change), None));
 
     probe(PersonChange::Profile([Some("Bob"), None, None]));
     probe(PersonChange::Block { user: "ann", is_on: true, stamp: 0 });
     probe(PersonChange::Inbox { hiding: None, is_silenced: Some(true) });
     probe(PersonChange::Device([1; 16], device));
-    probe(PersonChange::Device([1; 16], DeviceChange::Claim));
+    probe(PersonChange::Device([1; 16], DeviceChange::Claim(7)));
     let id = probe(PersonChange::Delete { erases: true, shards: 1, keep_s: 60 }).time.into();
     probe(PersonChange::Progress(Deletion { id, ..Deletion::default() }));
 }

@@ -222,10 +222,12 @@ pub(crate) enum EncryptionRequest<'a> {
         version: u32,
         replaces: bool,
         fields: Vec<u8>,
+        label: Vec<u8>,
     },
     RemoveDevice {
         user: Option<Cow<'a, str>>,
         device: DeviceId,
+        is_permanent: bool,
     },
     Claim {
         user: Cow<'a, str>,

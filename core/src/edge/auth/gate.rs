@@ -37,6 +37,14 @@ pub(crate) fn authorize(auth: &Auth, user: User, command: &mut Command<'_>) -> R
         {
             return forbid("a server token needs the right `write` for the pattern `*` for this method");
         }
+        Request::Encryption(EncryptionRequest::RemoveDevice { .. }) => {
+            if auth.restricts_device_removal && !user.may_everywhere(Right::Write) {
+                return forbid("removing a device needs the right `write` for the pattern `*`");
+            }
+            if !user.may_anywhere(Right::Write) {
+                return forbid("removing a device needs the right `write`");
+            }
+        }
         Request::People(PeopleRequest::SetProfile { user: owner, .. }) if !user.is_admin => {
             if owner.as_ref().is_some_and(|owner| **owner != *user.name) {
                 return forbid("another user's profile needs a server token that acts as itself");

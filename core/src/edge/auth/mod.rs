@@ -41,6 +41,7 @@ pub(crate) struct Auth {
     verifier: Option<Arc<dyn TokenVerifier>>,
     revocations: Revocations,
     restricts_immutable: bool,
+    restricts_device_removal: bool,
     /// The tenants whose users cannot change their own profiles.
     reserved_profiles: Vec<TenantId>,
 }
@@ -61,6 +62,10 @@ impl Auth {
 
     pub(crate) fn restrict_immutable(&mut self, is_on: bool) {
         self.restricts_immutable = is_on;
+    }
+
+    pub(crate) fn restrict_device_removal(&mut self, is_on: bool) {
+        self.restricts_device_removal = is_on;
     }
 
     pub(crate) fn reserve_profiles(&mut self, tenants: &[TenantId]) {

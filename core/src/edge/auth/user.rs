@@ -104,6 +104,11 @@ impl User {
         self.may("", right)
     }
 
+    pub(super) fn may_anywhere(&self, right: Right) -> bool {
+        let cap = self.grant.as_ref().and_then(|grant| grant.cap.as_ref());
+        cap.is_none_or(|cap| cap.patterns(right).next().is_some())
+    }
+
     /// The user that a server token names with `as`. The token's `cap` and expiry still apply.
     pub(crate) fn acting_as(self, name: Option<&str>) -> Result<Self, Refusal> {
         let Some(name) = name else { return Ok(self) };

@@ -112,6 +112,9 @@ fn exceeded_quota(action: &Action<'_>) -> &'static str {
 fn missing_role(action: &Action<'_>) -> Option<&'static str> {
     Some(match action {
         Action::Entry(_, Change::RemoveFile(_)) => file_removal::AUTHOR_OR_MODERATOR,
+        Action::Person(_, PersonChange::Device(..)) => {
+            "this device was removed: add a new one, with another id"
+        }
         Action::Moderate(_) => messages::MODERATORS_ONLY,
         Action::Entry(_, Change::Edit { epoch: 0, .. }) => messages::AUTHOR_ONLY,
         Action::Plain(ChatCommand::Publish(_))

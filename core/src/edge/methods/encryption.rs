@@ -5,16 +5,29 @@ use crate::edge::api::{Consistency, EncryptionRequest, PeopleReply, Served};
 use crate::edge::codec::documents;
 use crate::edge::upstream::{Answer, Step};
 use crate::errors::ErrorCode;
-use crate::wire::people::devices::{DeviceChange, DeviceUpdate};
+use crate::types::ClusterId;
+use crate::wire::people::devices::{DeviceChange, DeviceUpdate, History};
 use crate::wire::people::{PeopleQuery, PersonChange};
 use crate::wire::rooms::{Action, Change, Subject};
+
+fn history_of(cluster: ClusterId) -> History {
+    (0..4).fold(0, |sum: History, word| sum ^ (cluster.0 >> (32 * word)) as History).max(1)
+}
 
 impl Call<'_> {
     #[cold]
     pub(crate) fn encryption(&mut self, request: &EncryptionRequest<'_>) -> Served {
         let own = self.subject().user;
+        let has_records = self.upstream.support.rules().device_records;
+        let history = if has_records { history_of(self.env.cluster()) } else { 0 };
         let (user, device, change) = match *request {
             _ if !self.upstream.support.rules().encrypted_rooms => {
+                return Err(ErrorCode::UpgradePending.into());
+            }
+            EncryptionRequest::RemoveDevice { is_permanent: true, .. } if !has_records => {
+                return Err(ErrorCode::UpgradePending.into());
+            }
+            EncryptionRequest::SetDevice { ref label, .. } if !has_records && !label.is_empty() => {
                 return Err(ErrorCode::UpgradePending.into());
             }
             EncryptionRequest::Handshake { key, ref data, is_fence } => {
@@ -24,17 +37,19 @@ impl Call<'_> {
             EncryptionRequest::Devices(ref users, ref read) => {
                 return self.ask_about(
                     Step::Devices(users.clone()),
-                    PeopleQuery::Devices { ids: &self.ids_of(users) },
+                    PeopleQuery::Devices { ids: &self.ids_of(users), with_use: has_records },
                     read,
                 );
             }
-            EncryptionRequest::SetDevice { device, version, replaces, ref fields } => {
-                (own, device, DeviceChange::Set(DeviceUpdate { version, replaces, fields }))
+            EncryptionRequest::SetDevice { device, version, replaces, ref fields, ref label } => {
+                (own, device, DeviceChange::Set(DeviceUpdate { version, replaces, fields, history, label }))
             }
-            EncryptionRequest::RemoveDevice { ref user, device } => {
-                (user.as_deref().unwrap_or(own), device, DeviceChange::Remove)
+            EncryptionRequest::RemoveDevice { ref user, device, is_permanent } => {
+                let change =
+                    if is_permanent { DeviceChange::RemovePermanently } else { DeviceChange::Remove };
+                (user.as_deref().unwrap_or(own), device, change)
             }
-            EncryptionRequest::Claim { ref user, device } => (&**user, device, DeviceChange::Claim),
+            EncryptionRequest::Claim { ref user, device } => (&**user, device, DeviceChange::Claim(history)),
         };
         self.submit(
             Action::Person(Subject { user, ..self.subject() }, PersonChange::Device(device, change)),

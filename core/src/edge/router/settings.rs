@@ -86,6 +86,11 @@ impl Edge {
         self.auth.restrict_immutable(is_on);
     }
 
+    /// Sets whether removing a device needs the right `write` in all rooms. By default one room is enough.
+    pub fn restrict_device_removal(&mut self, is_on: bool) {
+        self.auth.restrict_device_removal(is_on);
+    }
+
     /// Names the tenants in which only a server token may change a profile.
     pub fn reserve_profiles(&mut self, tenants: &[TenantId]) {
         self.auth.reserve_profiles(tenants);

@@ -123,7 +123,7 @@ impl Planner<'_> {
 
     fn device_removals(&mut self, user: Subject<'_>, deleted: Deleted) -> Result<Vec<Order>, Unreadable> {
         let home = self.home(user.tenant);
-        let answer = self.ask_people(home, PeopleQuery::Devices { ids: &deleted.person })?;
+        let answer = self.ask_people(home, PeopleQuery::Devices { ids: &deleted.person, with_use: false })?;
         let rows = answer.items().long()?;
 
         let mut orders = Vec::new();

@@ -63,7 +63,7 @@ pub fn read_by(query: &[u8]) -> Option<Reading<'_>> {
     let (tenant, query) = match PeopleQuery::decode(query).ok()? {
         PeopleQuery::Repair { tenant, query } => (tenant, query),
         // Further ids could be of other tenants.
-        PeopleQuery::Profiles { ids, .. } | PeopleQuery::Devices { ids }
+        PeopleQuery::Profiles { ids, .. } | PeopleQuery::Devices { ids, .. }
             if ids.len() == size_of::<PersonId>() =>
         {
             return Some(Reading::Users(TenantId(u32::from_be_bytes(*ids.first_chunk()?))));

@@ -104,7 +104,7 @@ impl Shard {
         self.act(Action::Plain(Command::Publish(self.message(name))));
         self.act(Action::Person(ZED, PersonChange::Block { user: name, is_on: true, stamp: 0 }));
 
-        let update = DeviceUpdate { version: 1, replaces: false, fields: &[] };
+        let update = DeviceUpdate { version: 1, ..DeviceUpdate::default() };
         self.act(Action::Person(ZED, PersonChange::Device([self.op as u8; 16], DeviceChange::Set(update))));
     }
 
@@ -500,7 +500,7 @@ fn a_device_from_a_history_that_the_old_file_never_had_stays() {
 #[test]
 fn a_device_that_was_in_flight_at_a_recovery_is_removed_only_if_the_old_file_has_its_op() {
     let device = |change| Action::Person(ZED, PersonChange::Device([0xff; 16], change));
-    let add = || device(DeviceChange::Set(DeviceUpdate { version: 1, replaces: false, fields: &[] }));
+    let add = || device(DeviceChange::Set(DeviceUpdate { version: 1, ..DeviceUpdate::default() }));
     let mut recovered = Shard::new(4);
     let fork = ForkPoint::recovered(recovered.op, START_S + 100);
     recovered.act(add());
@@ -643,7 +643,7 @@ fn the_released_search_still_gives_lost_entries_and_their_remedies() {
 #[test]
 fn the_removal_of_a_device_that_is_older_than_the_log_of_the_old_file_is_repeated() {
     let device = |change| Action::Person(ZED, PersonChange::Device([0xff; 16], change));
-    let add = || device(DeviceChange::Set(DeviceUpdate { version: 1, replaces: false, fields: &[] }));
+    let add = || device(DeviceChange::Set(DeviceUpdate { version: 1, ..DeviceUpdate::default() }));
     let mut recovered = Shard::new(4);
     recovered.act(add());
     let fork = ForkPoint::recovered(recovered.op, START_S + 100);
@@ -662,4 +662,21 @@ fn the_removal_of_a_device_that_is_older_than_the_log_of_the_old_file_is_repeate
         steps.retain(|step| step.what.starts_with("remove_device"));
         assert!(matches!(only_verdict(steps), Verdict::Repeat { .. }));
     }
+}
+
+#[test]
+fn a_device_that_the_old_file_never_had_stays_although_the_log_has_wrapped() {
+    let add = DeviceChange::Set(DeviceUpdate { version: 1, ..DeviceUpdate::default() });
+    let mut recovered = Shard::new(4);
+    let fork = ForkPoint::recovered(recovered.op, START_S + 100);
+    recovered.act(Action::Person(ZED, PersonChange::Device([0xff; 16], add)));
+
+    let mut old = Shard::new(4);
+    old.act(Action::Person(ZED, PROFILE));
+    let mut witness = Witness { shard: FIRST_SHARD, fork, changes: Vec::new() };
+    old.chat.search_lost(fork, &LostLog::default(), &mut old.disk, &mut witness).unwrap();
+
+    let mut steps = plan(&[&recovered], &Directory::default(), &[witness]);
+    steps.retain(|step| step.what.starts_with("remove_device"));
+    assert!(matches!(only_verdict(steps), Verdict::LeftOut(_)));
 }

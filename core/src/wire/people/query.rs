@@ -33,7 +33,8 @@ pub(crate) enum PeopleQuery<'a> {
     /// of the last notices that were left out.
     Recipients { tenant: TenantId, room: &'a str, limit: u32, notices: &'a [u8] },
     /// The rows of the devices of each [`PersonId`](super::PersonId), as far as they fit.
-    Devices { ids: &'a [u8] },
+    /// An earlier replica ignores `with_use`.
+    Devices { ids: &'a [u8], with_use: bool },
     /// A device's key package at this place, or else its last-resort one. The head has `older` for that.
     Package { tenant: TenantId, user: &'a str, place: u32, device: &'a [u8] },
     /// An encoded [`RepairQuery`](super::repair::RepairQuery).
@@ -62,7 +63,7 @@ impl<'a> PeopleQuery<'a> {
             }
             Self::Deletions { knows_options } => (24, TenantId(0), "", knows_options.into(), &[]),
             Self::Recipients { tenant, room, limit, notices } => (25, tenant, room, limit, notices),
-            Self::Devices { ids } => (29, TenantId(0), "", 0, ids),
+            Self::Devices { ids, with_use } => (29, TenantId(0), "", with_use.into(), ids),
             Self::Package { tenant, user, place, device } => (30, tenant, user, place, device),
             Self::Repair { tenant, query } => (40, tenant, "", 0, query),
         }
@@ -119,7 +120,7 @@ impl<'a> PeopleQuery<'a> {
             }
             24 => Self::Deletions { knows_options: number > 0 },
             25 => Self::Recipients { tenant, room: name, limit: number, notices: bytes },
-            29 => Self::Devices { ids: bytes },
+            29 => Self::Devices { ids: bytes, with_use: number > 0 },
             30 => Self::Package { tenant, user: name, place: number, device: bytes },
             40 => Self::Repair { tenant, query: bytes },
             _ => return Err(Malformed),

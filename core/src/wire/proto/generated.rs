@@ -1695,6 +1695,8 @@ pub struct DeviceSetRequest {
     pub key_packages: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "6")]
     pub replace: ::core::option::Option<bool>,
+    #[prost(string, optional, tag = "7")]
+    pub label: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeviceRemoveRequest {
@@ -1702,6 +1704,8 @@ pub struct DeviceRemoveRequest {
     pub user: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, tag = "2")]
     pub device: ::prost::alloc::string::String,
+    #[prost(bool, optional, tag = "3")]
+    pub permanent: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeyPackageClaimRequest {
@@ -1742,6 +1746,12 @@ pub struct Device {
     pub key_packages: u32,
     #[prost(bool, tag = "6")]
     pub last_resort: bool,
+    #[prost(uint64, optional, tag = "7")]
+    pub used: ::core::option::Option<u64>,
+    #[prost(bool, optional, tag = "8")]
+    pub idle: ::core::option::Option<bool>,
+    #[prost(string, optional, tag = "9")]
+    pub label: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClaimedPackage {
@@ -2108,12 +2118,12 @@ source!(ImportRequest: room batch);
 target!(Imported: position imported op shard);
 source!(ConfirmRequest: room to position);
 source!(HandshakeRequest: room key idempotency_key basis data fence epoch);
-source!(DeviceSetRequest: device version certificate last_resort key_packages replace);
-source!(DeviceRemoveRequest: user device);
+source!(DeviceSetRequest: device version certificate last_resort key_packages replace label);
+source!(DeviceRemoveRequest: user device permanent);
 source!(KeyPackageClaimRequest: user device);
 target!(DevicePage: users more op shard);
 target!(UserDevices: user devices);
-target!(Device: device certificate time version key_packages last_resort);
+target!(Device: device certificate time version key_packages last_resort used idle label);
 target!(ClaimedPackage: key_package last_resort op shard);
 source!(UploadRequest: room size sha256 content_type epoch);
 target!(UploadUrl: url headers expires_at attachment op shard index);

@@ -487,12 +487,18 @@ mod tests {
             Action::Entry(entry, Change::Report),
             Action::Entry(entry, Change::Depart),
             Action::Entry(entry, Change::Handshake { is_fence: true }),
-            Action::Person(subject, PersonChange::Device([3; 16], DeviceChange::Claim)),
+            Action::Person(subject, PersonChange::Device([3; 16], DeviceChange::Claim(7))),
             Action::Person(
                 subject,
                 PersonChange::Device(
                     [3; 16],
-                    DeviceChange::Set(DeviceUpdate { version: 2, replaces: true, fields: b"ab" }),
+                    DeviceChange::Set(DeviceUpdate {
+                        version: 2,
+                        replaces: true,
+                        fields: b"ab",
+                        history: 7,
+                        label: b"c",
+                    }),
                 ),
             ),
             Action::Person(subject, PersonChange::Profile([Some("é"), None, Some("")])),

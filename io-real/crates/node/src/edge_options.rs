@@ -28,6 +28,7 @@ pub struct EdgeOptions {
     pub(crate) signal_rate: Option<Rate>,
     pub(crate) presence_counts_above: u32,
     pub(crate) restricts_immutable: bool,
+    pub(crate) restricts_device_removal: bool,
     pub(crate) reserved_profiles: Vec<TenantId>,
     pub(crate) quoting_tenants: Vec<TenantId>,
     pub(crate) global_policies: Vec<GlobalPolicy>,
@@ -77,6 +78,7 @@ impl EdgeOptions {
             signal_rate: Rate::new(SIGNALS_PER_SECOND, 2 * SIGNALS_PER_SECOND),
             presence_counts_above: PRESENCE_COUNTS_ABOVE,
             restricts_immutable: false,
+            restricts_device_removal: false,
             reserved_profiles: Vec::new(),
             quoting_tenants: Vec::new(),
             global_policies: Vec::new(),
@@ -117,6 +119,7 @@ impl EdgeOptions {
         edge.set_presence_counts_above(self.presence_counts_above);
         edge.set_fair_shares(&self.fair_shares);
         edge.restrict_immutable(self.restricts_immutable);
+        edge.restrict_device_removal(self.restricts_device_removal);
         edge.reserve_profiles(&self.reserved_profiles);
         edge.quote_in_reports(&self.quoting_tenants);
         edge.restrict_global_rooms(&self.global_policies);

@@ -58,7 +58,7 @@ class Driver(contextlib.ExitStack):
         stateless = [client for client, kind in enumerate(self.kinds) if kind.is_stateless]
         typed = [client for client, kind in enumerate(self.kinds) if kind.is_typed]
         methods = list(METHODS.items())
-        rules = {"restricts_immutable": True, "attachments": file_size}
+        rules = {"restricts_immutable": True, "restricts_device_removal": True, "attachments": file_size}
         self.tell(seed=seed, calls=calls, methods=methods, stateless=stateless, typed=typed, **rules)
 
     def tell(self, **line):

@@ -1,6 +1,7 @@
 //! The model for a driver in another language, which exchanges one line of JSON with it for each event.
 //!
-//! The first line is the setup: `seed`, `calls`, `methods`, `stateless`, `typed`, `restricts_immutable` and `attachments`. Each further
+//! The first line is the setup: `seed`, `calls`, `methods`, `stateless`, `typed`, `restricts_immutable`,
+//! `restricts_device_removal` and `attachments`. Each further
 //! line has `now`, and perhaps a `client` with `opened`, `closed` or `received`. The answer has `steps`, `done`, `unsettled` and
 //! `violation`. Once it is done, it also has `covered`. A token is the JSON text of its claims, which the driver signs.
 
@@ -55,6 +56,7 @@ fn setup(given: &Value) -> Result<Setup, Box<dyn Error>> {
     setup.stateless = serde_json::from_value(given["stateless"].clone())?;
     setup.typed = serde_json::from_value(given["typed"].clone())?;
     setup.restricts_immutable = given["restricts_immutable"] == true;
+    setup.restricts_device_removal = given["restricts_device_removal"] == true;
     setup.attachments = given["attachments"].as_u64().map(|size| AttachmentRules {
         size,
         types: "image/",

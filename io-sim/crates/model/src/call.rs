@@ -62,6 +62,10 @@ impl Login {
         };
         self.token.cap.as_ref().is_none_or(|cap| cap.iter().any(grants))
     }
+
+    pub(crate) fn may_anywhere(&self, right: &str) -> bool {
+        self.token.cap.as_ref().is_none_or(|cap| cap.values().flat_map(json::items).any(|it| it == right))
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]

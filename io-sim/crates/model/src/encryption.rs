@@ -1,6 +1,6 @@
 //! End-to-end encrypted rooms, as far as the server knows of them: fences, handshakes, devices and key packages.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::{Value, json};
 
@@ -53,15 +53,22 @@ pub(crate) fn check_info(room: &Room, user: &str, result: &Value) -> Verdict {
 pub(crate) struct Device {
     pub(crate) version: u64,
     certificate: String,
+    label: Option<String>,
     last_resort: Option<String>,
     packages: VecDeque<String>,
-    /// A claim whose answer was lost may take a package at any time.
+    /// A claim whose answer was lost may take a package at any time, and a fork ends all packages.
     has_lost_claim: bool,
 }
 
 /// By user and id.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Devices(BTreeMap<(String, String), Device>);
+pub(crate) struct Devices {
+    listed: BTreeMap<(String, String), Device>,
+    /// The ids that were removed with `permanent`.
+    refused: BTreeSet<(String, String)>,
+    /// The certificates of removed devices. The generator uses each for one device.
+    removed: BTreeSet<String>,
+}
 
 fn named(call: &Call) -> (String, String) {
     (call.members["user"].as_str().unwrap_or(call.user()).into(), call.text("device").into())
@@ -69,43 +76,59 @@ fn named(call: &Call) -> (String, String) {
 
 impl Devices {
     pub(crate) fn of<'a>(&'a self, user: &'a str) -> impl Iterator<Item = (&'a str, &'a Device)> {
-        self.0.iter().filter(move |((owner, _), _)| owner == user).map(|((_, id), device)| (&**id, device))
+        self.listed
+            .iter()
+            .filter(move |((owner, _), _)| owner == user)
+            .map(|((_, id), device)| (&**id, device))
     }
 
     /// Each device's user and id.
     pub(crate) fn ids(&self) -> impl Iterator<Item = &(String, String)> {
-        self.0.keys()
+        self.listed.keys()
     }
 
     pub(crate) fn remove(&mut self, user: &str, id: &str) {
-        self.0.remove(&(user.into(), id.into()));
+        self.removed.extend(self.listed.remove(&(user.into(), id.into())).map(|it| it.certificate));
     }
 
     pub(crate) fn remove_all(&mut self, user: &str) {
-        self.0.retain(|(owner, _), _| owner != user);
+        self.listed.retain(|(owner, _), _| owner != user);
     }
 
     pub(crate) fn refusals(&self, call: &Call) -> Refusals {
         let (mut refusals, adds) = (Refusals::default(), call.number("version") == Some(1));
-        if !self.0.contains_key(&named(call)) {
+        if !self.listed.contains_key(&named(call)) {
             refusals.when(call.method != "device_remove" && !adds, "device_unknown");
             refusals.when(adds && self.of(call.user()).count() == DEVICES_MAX, "too_many_devices");
         }
+        refusals.when(adds && self.refused.contains(&named(call)), "forbidden");
+        // Release 3 does not remember a removal.
+        refusals.perhaps(self.removed.contains(call.text("certificate")), "forbidden");
         // The share is a part of the file's size.
-        refusals.perhaps(call.method == "device_set" && !self.0.is_empty(), "quota_exceeded");
+        refusals.perhaps(call.method == "device_set" && !self.listed.is_empty(), "quota_exceeded");
         refusals
     }
 
     /// Notes a claim whose package no client has seen.
     pub(crate) fn lose_claim(&mut self, call: &Call) {
-        self.0.entry(named(call)).and_modify(|device| device.has_lost_claim = true);
+        self.listed.entry(named(call)).and_modify(|device| device.has_lost_claim = true);
+    }
+
+    fn apply_removal(&mut self, call: &Call) {
+        let (user, id) = named(call);
+        self.remove(&user, &id);
+        self.refused.extend(call.is_set("permanent").then_some((user, id)));
     }
 
     pub(crate) fn apply(&mut self, call: &Call, result: &Value, is_repeated: bool) -> Verdict {
-        let device = self.0.entry(named(call)).or_default();
+        if call.method == "device_remove" {
+            self.apply_removal(call);
+            return Ok(());
+        }
+
+        let device = self.listed.entry(named(call)).or_default();
         device.has_lost_claim |= is_repeated && call.method == "key_package_claim";
         match call.method {
-            "device_remove" => drop(self.0.remove(&named(call))),
             "key_package_claim" => return device.claim(result),
             _ if call.members.number("version") > device.version => device.update(call),
             _ => {}
@@ -126,6 +149,7 @@ impl Devices {
             for (id, device) in self.of(user) {
                 let found = listed.iter().find(|it| it["device"] == id).unwrap_or(&Value::Null);
                 found.has("certificate", &*device.certificate)?;
+                found.has("label", device.label.clone())?;
                 found.has("version", device.version)?;
                 let packages = device.packages.len() as u64;
                 found.has_between(
@@ -144,6 +168,7 @@ impl Device {
     fn update(&mut self, call: &Call) {
         self.version = call.members.number("version");
         self.certificate = call.members["certificate"].as_str().unwrap_or(&self.certificate).into();
+        self.label = call.members["label"].as_str().map(str::to_owned).or(self.label.take());
         self.last_resort =
             call.members["last_resort"].as_str().map(str::to_owned).or(self.last_resort.take());
         self.packages.retain(|_| !call.is_set("replace"));

@@ -89,6 +89,8 @@ pub struct Setup {
     pub floods_keys: bool,
     /// Only a server token may make a room immutable.
     pub restricts_immutable: bool,
+    /// Removing a device needs the right `write` in all rooms.
+    pub restricts_device_removal: bool,
     /// The clients that send each command as a request of its own, as over REST.
     pub stateless: Vec<usize>,
     /// The clients that can send only a method's own members, as with Protobuf. Stateless ones count as such.

@@ -21,6 +21,11 @@ pub(crate) fn refusals(call: &Call, setup: &Setup) -> Refusals {
     refusals.when(call.acting.is_some() && !call.login.is_admin() && call.method != "ping", "forbidden");
     refusals.when(!has_right(call), "forbidden");
     refusals.when(setup.restricts_immutable && call.is_set("immutable") && !call.is_admin(), "forbidden");
+    let removes_own_device = call.method == "device_remove" && call.subject() == call.user();
+    refusals.when(
+        setup.restricts_device_removal && removes_own_device && !call.login.may("write", ""),
+        "forbidden",
+    );
     refusals
 }
 
@@ -95,6 +100,7 @@ fn has_right(call: &Call) -> bool {
         {
             false
         }
+        "device_remove" => call.login.may_anywhere("write"),
         "user_set" => call.is_admin() || !call.gives("user") || call.text("user") == call.user(),
         "user_export" => call.is_admin() && may("manage") && may("read"),
         "revoke" | "user_delete" | "user_deletion" => call.is_admin() && may("manage"),

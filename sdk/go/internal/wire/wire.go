@@ -1151,11 +1151,15 @@ type DeviceSetRequest struct {
 	KeyPackages []string `json:"key_packages,omitzero"`
 	// Drops the earlier one-time packages.
 	Replace *bool `json:"replace,omitzero"`
+	// Up to 200 bytes in base64, which all users of the tenant can read.
+	Label *string `json:"label,omitzero"`
 }
 
 type DeviceRemoveRequest struct {
 	User   *string `json:"user,omitzero"`
 	Device string  `json:"device"`
+	// Refuses the id from now on, even if no device has it.
+	Permanent *bool `json:"permanent,omitzero"`
 }
 
 type KeyPackageClaimRequest struct {
@@ -1184,6 +1188,11 @@ type Device struct {
 	// The number of its one-time packages, and whether it has one of last resort.
 	KeyPackages uint32 `json:"key_packages"`
 	LastResort  bool   `json:"last_resort"`
+	// The time of its last update, in Unix nanoseconds. Absent if that precedes shard release 4.
+	Used *uint64 `json:"used,string,omitzero"`
+	// It has had no update for 90 days.
+	Idle  *bool   `json:"idle,omitzero"`
+	Label *string `json:"label,omitzero"`
 }
 
 type ClaimedPackage struct {

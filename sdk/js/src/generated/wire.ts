@@ -1220,11 +1220,15 @@ export interface DeviceSetRequest {
   key_packages?: readonly string[];
   /** Drops the earlier one-time packages. */
   replace?: boolean;
+  /** Up to 200 bytes in base64, which all users of the tenant can read. */
+  label?: string;
 }
 
 export interface DeviceRemoveRequest {
   user?: string;
   device: string;
+  /** Refuses the id from now on, even if no device has it. */
+  permanent?: boolean;
 }
 
 export interface KeyPackageClaimRequest {
@@ -1253,6 +1257,11 @@ export interface Device {
   /** The number of its one-time packages, and whether it has one of last resort. */
   key_packages: number;
   last_resort: boolean;
+  /** The time of its last update, in Unix nanoseconds. Absent if that precedes shard release 4. */
+  used?: U64;
+  /** It has had no update for 90 days. */
+  idle?: boolean;
+  label?: string;
 }
 
 export interface ClaimedPackage {

@@ -55,7 +55,7 @@ impl Chat {
                 self.fetch_devices(source, &deleted.person);
                 self.comparison(source, subject.tenant);
             }
-            Repair::RemoveDevice { owner, .. } => self.fetch_devices(source, &owner),
+            Repair::RemoveDevice { owner, .. } => self.fetch_devices_and_removals(source, &owner),
             Repair::Compare(_) => _ = self.comparison(source, subject.tenant),
             Repair::NoteDeletion(_) | Repair::Revoke { .. } | Repair::Cut { .. } => {}
         }
@@ -101,7 +101,7 @@ impl Chat {
             Repair::Revoke { before_ms } => self.revoke_again(turn, subject, before_ms, feed)?,
             Repair::RemoveDevice { owner, added } => {
                 check_person(subject, &owner).and(self.check_device_removals())?;
-                self.remove_devices(&owner, added..=added);
+                self.remove_device_again(&owner, added);
             }
             Repair::Cut { epoch, through } => self.cut_history(turn, subject, epoch, through)?,
             Repair::Compare(new) => {
@@ -150,7 +150,7 @@ impl Chat {
         if self.profile_time(source, person) <= time {
             self.delete_profile(person);
         }
-        self.remove_devices(person, 0..=time);
+        self.remove_devices(person, time);
         self.put_result(&id_key(Tag::Deletion, person, &[]), &finished(deleted));
 
         // The new round stops an edge whose comparison has passed this user.

@@ -8,7 +8,9 @@ use super::people::{user, user_list};
 use super::{Valid, consistency, key, known_user};
 use crate::edge::api::{Arguments, EncryptionRequest, Refusal, Request};
 use crate::wire::hex;
-use crate::wire::people::devices::{CERTIFICATE_MAX, DeviceId, PACKAGE_MAX, UPLOAD_MAX, push_field};
+use crate::wire::people::devices::{
+    CERTIFICATE_MAX, DeviceId, LABEL_MAX, PACKAGE_MAX, UPLOAD_MAX, push_field,
+};
 
 const HANDSHAKE_MAX: usize = 12_000;
 
@@ -54,17 +56,20 @@ pub(crate) fn device_set<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
             push_field(&mut fields, &decode(&package, PACKAGE_MAX).ok_or(wrong)?);
         }
     }
+    let label = members.text("label")?.map_or(Some(Vec::new()), |text| decode(&text, LABEL_MAX));
     Ok(Request::Encryption(EncryptionRequest::SetDevice {
         device,
         version,
         replaces: members.flag("replace")? == Some(true),
         fields,
+        label: label.ok_or(Refusal::of_member("label", "must be 1 to 200 bytes in base64"))?,
     }))
 }
 
 pub(crate) fn device_remove<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let user = members.text("user")?.map(known_user).transpose()?;
-    Ok(Request::Encryption(EncryptionRequest::RemoveDevice { user, device: device(members)? }))
+    let is_permanent = members.flag("permanent")? == Some(true);
+    Ok(Request::Encryption(EncryptionRequest::RemoveDevice { user, device: device(members)?, is_permanent }))
 }
 
 pub(crate) fn devices<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {

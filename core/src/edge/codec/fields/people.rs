@@ -7,7 +7,7 @@ use super::{Fields, ITEM, Written, change, op};
 use crate::edge::api::{PeopleReply, ShardOp, ShownUser};
 use crate::types::ShardId;
 use crate::wire::changes::ChangeItem;
-use crate::wire::people::devices::{Device, fields};
+use crate::wire::people::devices::{ListedDevice, fields};
 use crate::wire::people::{AccountItem, Badge, Deletion, RoomEffects, names};
 
 pub(super) fn badge<F: Fields + ?Sized>(out: &mut F, badge: Badge) {
@@ -89,14 +89,27 @@ fn profile<F: Fields + ?Sized>(out: &mut F, field: &str, user: &ShownUser<'_>) -
 
 fn devices<F: Fields + ?Sized>(out: &mut F, (user, item): (&str, &[u8])) {
     out.text("user", user);
-    out.objects("devices", Device::all(item), |out, (device, certificate)| {
-        out.id("device", &device.id);
-        out.text("certificate", &BASE64.encode(certificate));
-        out.big("time", device.added.get());
-        out.number("version", device.version.get().into());
-        out.number("key_packages", device.count.into());
-        out.flag("last_resort", device.has_last_resort > 0);
-    });
+    out.objects(
+        "devices",
+        ListedDevice::all(item),
+        |out, ListedDevice { device, certificate, used, is_idle, label }| {
+            out.id("device", &device.id);
+            out.text("certificate", &BASE64.encode(certificate));
+            out.big("time", device.added.get());
+            out.number("version", device.version.get().into());
+            out.number("key_packages", device.count.into());
+            out.flag("last_resort", device.has_last_resort > 0);
+            if used > 0 {
+                out.big("used", used);
+            }
+            if is_idle {
+                out.flag("idle", true);
+            }
+            if !label.is_empty() {
+                out.text("label", &BASE64.encode(label));
+            }
+        },
+    );
 }
 
 fn export<F: Fields + ?Sized>(

@@ -139,8 +139,9 @@ impl Shared {
 }
 
 /// The settings under `[edge]` whose default is that of an earlier release: name, safe value, and what is allowed without.
-pub(crate) const SAFE_EDGE: [(&str, &str, &str); 6] = [
+pub(crate) const SAFE_EDGE: [(&str, &str, &str); 7] = [
     ("close_removed_tokens", "true", "a client stays connected after its static token is removed"),
+    ("device_removal", "\"all_rooms\"", "a token for one room can remove its user's devices"),
     ("fair_shares", "true", "one user can take all connections, or fill the data file"),
     ("global_prefix", "\"global:\"", "a local room can take the name of a global room"),
     ("global_rooms", "\"server\"", "any user can create rooms in the peers' regions"),

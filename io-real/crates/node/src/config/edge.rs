@@ -78,6 +78,7 @@ impl Config {
             ),
             presence_counts_above: values.parsed("edge.presence_counts_above"),
             restricts_immutable: values.text("edge.immutable_rooms") == "server",
+            restricts_device_removal: values.text("edge.device_removal") == "all_rooms",
             drain: self.duration("edge.shutdown_over"),
             loops,
             keyring: base.keyring,

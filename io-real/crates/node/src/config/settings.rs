@@ -140,6 +140,7 @@ const GENERAL: &[Setting] = &[
     setting("edge.ping_interval", Own, Kind::Duration(Duration::from_secs(1), Duration::from_secs(3_600)), Value("25s"), "A WebSocket client that is silent for this long is pinged. It is closed after twice as long plus 5 s."),
     setting("edge.presence_counts_above", Edges, Kind::Integer(0, TABLE_MAX), Value("1000"), "The number of present users above which subscribers that ask for it get counts in place of names."),
     setting("edge.immutable_rooms", Edges, Kind::Choice(&["server", "owner"]), Value("owner"), "Who may make a room immutable, after which nobody can erase its messages. `init` writes `server`: only a server token."),
+    setting("edge.device_removal", Edges, Kind::Choice(&["all_rooms", "any_room"]), Value("any_room"), "Where a token needs the right `write` to remove one of its user's devices. `init` writes `all_rooms`."),
     setting("edge.global_rooms", Edges, Kind::Choice(&["server", "user"]), Value("user"), "Who may create a global room. `init` writes `server`: only a server token."),
     setting("edge.global_prefix", Edges, Kind::RoomPrefix, Derived("none"), "The names that are [reserved for global rooms](../clients/global-rooms.md#create-a-room). `init` writes `global:`."),
     setting("edge.joins_per_minute", Edges, Kind::Integer(0, 1_000_000), Value("0"), "How often a user may join or leave one room, or 0 for no limit. Each adds an entry. `init` writes 6."),

@@ -36,6 +36,8 @@ impl Generator {
                     devices.find(|(id, _)| *id == call.text("device")).map_or(0, |(_, it)| it.version);
                 Some(json!((stored + self.pick(&[0, 1, 1, 1, 1, 2])).max(1)))
             }
+            "label" => (context.setup.has_accounts && self.percent(30)).then(|| self.base64(24)),
+            "permanent" => (context.setup.has_accounts && self.percent(40)).then(|| self.percent(80).into()),
             "data" => Some(self.base64(12)),
             "certificate" => self.percent(90).then(|| self.base64(24)),
             "last_resort" => self.percent(60).then(|| self.base64(480)),

@@ -76,7 +76,10 @@ impl Workload {
 
     /// Reports that the log of the file that the operator has read no longer reaches back to the fork.
     pub fn note_wrapped_witness(&mut self, shard: u64) {
-        if self.deletion.is_none() && self.auditor.doubt_stray_devices(shard) {
+        if self.setup.release_3_through > 0
+            && self.deletion.is_none()
+            && self.auditor.doubt_stray_devices(shard)
+        {
             self.excuse("device-older-than-lost-log");
         }
     }

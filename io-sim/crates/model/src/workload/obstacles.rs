@@ -43,6 +43,8 @@ fn needs_release_4(call: &Call) -> bool {
         "history" => call.is_set("around_unread") || call.members["replies"] == false,
         "publish" => call.is_set("mention_room"),
         "read" => call.gives("thread"),
+        "device_set" => call.gives("label"),
+        "device_remove" => call.is_set("permanent"),
         "inbox_set" => call.gives("notify"),
         _ => false,
     }

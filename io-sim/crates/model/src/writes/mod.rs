@@ -272,6 +272,10 @@ fn apply(state: &mut State, write: Write<'_>, result: &Value) -> Verdict {
         "block" | "unblock" => state.people_mut().set_block(call),
         "key_package_claim" if write.earlier.is_some() => state.people_mut().devices.lose_claim(call),
         name if DEVICE_WRITES.contains(&name) => {
+            // "A restore or a fork drops all one-time packages."
+            if !write.setup.lineage.0.is_empty() {
+                state.people_mut().devices.lose_claim(call);
+            }
             return state.people_mut().devices.apply(call, result, write.answer.follows_unknown);
         }
         "inbox_set" => members::set_inbox(state.room_mut(call.room()), call),
