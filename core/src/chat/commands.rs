@@ -214,7 +214,7 @@ impl Chat {
                 self.edit(turn, entry, id, ReadAt { epoch, head: Seq(head) }, basis, feed)
             }
             (Change::RemoveFile(removal), Some(id)) => {
-                self.remove_file(turn, entry, id, removal, variant, feed)
+                self.remove_file(turn, entry, id, removal, guard, feed)
             }
             (Change::Handshake { is_fence }, Some(id)) => {
                 self.add_handshake(turn, entry, id, basis, is_fence, feed)

@@ -24,20 +24,17 @@ pub struct RefreshRequest {
 #[derive(Clone, Debug, Default, serde::Serialize)]
 #[non_exhaustive]
 #[cfg(test)]
-pub struct PingRequest {
-}
+pub struct PingRequest {}
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
 #[non_exhaustive]
 #[cfg(test)]
-pub struct WhoamiRequest {
-}
+pub struct WhoamiRequest {}
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
 #[non_exhaustive]
 #[cfg(test)]
-pub struct StatusRequest {
-}
+pub struct StatusRequest {}
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
 #[non_exhaustive]
@@ -754,8 +751,7 @@ pub struct UserDeletionRequest {
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-pub struct Empty {
-}
+pub struct Empty {}
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 #[serde(default)]
@@ -1949,6 +1945,15 @@ pub struct AttachmentRemoveRequest {
     pub idempotency_key: Option<String>,
     pub seq: u64,
     pub attachment: String,
+    /// In an encrypted room, the sequence of its latest fence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub basis: Option<u64>,
+    /// With `basis`: the MLS message of the author's edit, of up to 12,000 bytes in base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<String>,
+    /// With `basis`: the id of the file's preview.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<String>,
     /// The epoch that the room must have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,

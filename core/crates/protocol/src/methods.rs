@@ -260,7 +260,7 @@ methods! {
     Forward         forward           Room       Write         (Content)     (Repeatable)
         [room from_room attachment from_seq]
     AttachmentRemove attachment_remove Room      Write         (Content)     (Keyed Conditional)
-        [room key idempotency_key seq attachment epoch]
+        [room key idempotency_key seq attachment epoch basis data preview]
     Reactions       reactions         Room       Read          (Content)     (Repeatable)
         [room seq emoji after limit floor floors consistency epoch]
 }

@@ -17,7 +17,7 @@ use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::attachments::{AttachmentId, FileRemoval};
 use crate::wire::chat::{JSON, Outcome, Publish};
-use crate::wire::rooms::{Role, Variant, fingerprint};
+use crate::wire::rooms::{Guard, Role, Variant, fingerprint};
 
 impl Chat {
     #[cold]
@@ -27,17 +27,18 @@ impl Chat {
         entry: &Publish<'_>,
         room: RoomId,
         removal: FileRemoval<'_>,
-        variant: Option<Variant>,
+        guard: Option<&Guard<'_>>,
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
         if !turn.rules.content {
             return Err(ErrorCode::UpgradePending.into());
         }
 
+        let variant = guard.and_then(|it| it.variant);
         let is_own = removal.author == fingerprint(entry.user);
         self.require_role(turn, room, entry.user, if is_own { Role::None } else { Role::Moderator })?;
         self.require_mutable(room)?;
-        self.check_basis(room, None)?;
+        self.check_basis(room, guard.and_then(|it| it.basis))?;
         self.check_removal_edit(turn, room, &Publish { body: removal.body, ..*entry })?;
 
         let source = &mut Source::fetched();

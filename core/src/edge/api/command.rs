@@ -67,7 +67,8 @@ impl<'a> Command<'a> {
         let mut conditions = Conditions::default();
         if row.takes_epoch {
             conditions.epoch = members.number("epoch")?;
-            if matches!(method, Method::Publish | Method::Edit | Method::Handshake) {
+            if matches!(method, Method::Publish | Method::Edit | Method::Handshake | Method::AttachmentRemove)
+            {
                 conditions.basis = members.number("basis")?;
             }
             if method != Method::Publish && row.members.contains(&"expect_seq") {
@@ -166,7 +167,7 @@ pub(crate) enum Request<'a> {
     Upload(Box<NewUpload>),
     Download(Box<NewDownload>, Consistency),
     Forward(Box<Original>),
-    RemoveFile(MessageFile, Option<Key>),
+    RemoveFile(MessageFile, Option<Key>, Option<Box<Remainder>>),
     Reactions(Box<ReactionRange>, Consistency),
 }
 
@@ -175,6 +176,14 @@ pub(crate) struct MessageFile {
     pub(crate) id: AttachmentId,
     /// Its message. A read may give zero.
     pub(crate) seq: u64,
+}
+
+/// A body without one of its files. In an encrypted room, the author supplies it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Remainder {
+    pub(crate) body: Box<[u8]>,
+    /// The preview of that file.
+    pub(crate) preview: Option<AttachmentId>,
 }
 
 /// The file that is forwarded.

@@ -20,7 +20,7 @@ pub(crate) use self::command::{
     After, ChangeRange, Command, Conditions, Consistency, EncryptionRequest, GlobalRequest, HistoryRange,
     InboxRange, Login, MemberChange, Mentions, MessageFile, NamePage, NewDownload, NewMessage, NewRoom,
     NewSettings, NewUpload, Original, PAGE_MAX, PeopleRequest, PresenceMode, Reaction, ReactionRange,
-    Request, Since, SubscribeOptions,
+    Remainder, Request, Since, SubscribeOptions,
 };
 pub(crate) use self::cursor::{Cursor, CursorPart};
 pub(crate) use self::floors::Floors;

@@ -85,6 +85,13 @@ pub(crate) fn handshake_body(basis: u64, is_fence: bool, data: &str) -> Vec<u8> 
     })
 }
 
+pub(crate) fn encrypted_body(basis: u64, message: &str) -> Vec<u8> {
+    document(|out| {
+        out.big("basis", basis);
+        out.text("mls", message);
+    })
+}
+
 pub(crate) fn report_body(entry: &MessageEvent<'_>, reason: &str) -> Vec<u8> {
     document(|out| {
         out.text("room", entry.room);

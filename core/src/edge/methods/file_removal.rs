@@ -1,7 +1,9 @@
 //! The method `attachment_remove`.
 //!
-//! Invariant: the edge writes the edit's body, so a moderator can change nothing but the list of files.
+//! Invariant: the edge writes the edit's body, so a moderator can change nothing but the list of files. In an encrypted
+//! room the caller writes it, and must be the author.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
@@ -10,7 +12,7 @@ use serde_json::value::RawValue;
 use zerocopy::IntoBytes as _;
 
 use super::Call;
-use crate::edge::api::{Consistency, MessageFile, Refusal, Right, Served, unquote};
+use crate::edge::api::{Consistency, MessageFile, Refusal, Remainder, Right, Served, unquote};
 use crate::edge::upstream::{Answer, Question, Step};
 use crate::errors::ErrorCode;
 use crate::wire::attachments::{AttachmentId, FileRemoval};
@@ -22,23 +24,21 @@ use crate::wire::rooms::{Annotation, Change, Finding, Guard, Variant, fingerprin
 
 pub(super) const AUTHOR_OR_MODERATOR: &str =
     "removing another user's file needs a moderator whose token has the right `manage`";
-
-/// A body without one of its files.
-#[derive(Default)]
-pub(crate) struct Remainder {
-    pub(crate) body: Vec<u8>,
-    /// The preview of that file.
-    preview: Option<AttachmentId>,
-}
+const ONLY_AUTHOR_ENCRYPTS: &str = "only its author can remove an encrypted file: erase the message";
 
 impl Call<'_> {
     #[cold]
-    pub(crate) fn remove_file(&mut self, file: MessageFile, key: Option<Key>) -> Served {
+    pub(crate) fn remove_file(
+        &mut self,
+        file: MessageFile,
+        key: Option<Key>,
+        edit: Option<Box<Remainder>>,
+    ) -> Served {
         let span = Span::From(file.seq);
         let query = PageQuery { tenant: self.user.tenant, room: self.room, thread: 0, span, limit: 1 };
         let read = Consistency { linearizable: true, ..Consistency::default() };
         let mut read =
-            self.read_before(Step::RemoveFile(file, key), Question::Chat(Query::Page(query)), &read);
+            self.read_before(Step::RemoveFile(file, key, edit), Question::Chat(Query::Page(query)), &read);
         read.asker.iter_mut().for_each(|asker| asker.wants_annotations = true);
         self.ask(read)
     }
@@ -48,6 +48,7 @@ impl Call<'_> {
         &mut self,
         file: MessageFile,
         key: Option<Key>,
+        edit: Option<Box<Remainder>>,
         answer: &Answer<'_>,
     ) -> Served {
         if !self.upstream.support.expected_rules().content {
@@ -56,14 +57,18 @@ impl Call<'_> {
 
         let mut found = self.intact_message(answer);
         let is_own = found.is_ok_and(|message| *message.author == *self.user.name);
-        if found.is_ok() && !is_own && !self.user.may(self.room, Right::Manage) {
+        if found.is_ok() && !is_own && edit.is_some() {
+            found = Err(Refusal::because(ErrorCode::Forbidden, ONLY_AUTHOR_ENCRYPTS));
+        } else if found.is_ok() && !is_own && !self.user.may(self.room, Right::Manage) {
             found = Err(Refusal::because(ErrorCode::Forbidden, AUTHOR_OR_MODERATOR));
         }
         let guard = self.guard_after_read(found.map(|_| Finding::Nothing), key)?;
 
         let current = found.map(|message| latest_edit(answer).unwrap_or(message));
-        let Remainder { body, preview } =
-            current.map(|it| without_file(it.body, &file.id)).unwrap_or_default();
+        let Remainder { body, preview } = match edit {
+            Some(edit) => *edit,
+            None => current.map(|it| without_file(it.body, &file.id)).unwrap_or_default(),
+        };
         let ids = [file.id.as_bytes(), preview.as_ref().map_or(&[][..], |it| it.as_bytes())].concat();
         let author = found.map_or(0, |message| fingerprint(message.author));
         let person = person_id(self.user.tenant, found.map_or("", |message| message.author));
@@ -127,5 +132,5 @@ pub(crate) fn without_file(body: &[u8], id: &AttachmentId) -> Remainder {
 
     let start = list.as_ptr().addr() - body.as_ptr().addr();
     let body = [&body[..start], b"[", kept.join(",").as_bytes(), b"]", &body[start + list.len()..]].concat();
-    Remainder { body, preview }
+    Remainder { body: body.into(), preview }
 }

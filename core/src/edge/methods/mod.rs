@@ -77,7 +77,7 @@ impl<'a> Call<'a> {
             (Step::React(reaction, key), _) => self.submit_reaction(reaction, key, answer),
             (Step::Delete(key), _) => self.submit_deletion(key, answer),
             (Step::Open(then), _) => self.open_existing(then, answer),
-            (Step::RemoveFile(file, key), _) => self.submit_file_removal(file, key, &answer),
+            (Step::RemoveFile(file, key, edit), _) => self.submit_file_removal(file, key, edit, &answer),
             (Step::Download(download), _) => self.finish_download(&download, answer),
             (Step::Read, _) => self.submit_marker(answer),
             (Step::Receipt(_), Some(error @ ErrorCode::Unsupported)) => Err(Refusal::because(

@@ -83,7 +83,7 @@ impl Edge {
             Request::Upload(upload) => self.upload(shard, to, user, room, command.conditions, &upload),
             Request::Download(download, read) => call.download(download, read),
             Request::Forward(original) => self.find_original(to, user, &original, room),
-            Request::RemoveFile(file, key) => call.remove_file(file, key),
+            Request::RemoveFile(file, key, edit) => call.remove_file(file, key, edit),
             Request::Reactions(range, read) => call.reaction_page(&range, &read),
             Request::Edit { key, seq, body, mentions } => call.edit(key, seq, body, mentions),
             Request::People(request) => call.people(&request),

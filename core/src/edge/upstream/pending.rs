@@ -4,7 +4,9 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::edge::api::{Conditions, Mentions, MessageFile, Method, NewDownload, Reaction, ReplyTo};
+use crate::edge::api::{
+    Conditions, Mentions, MessageFile, Method, NewDownload, Reaction, Remainder, ReplyTo,
+};
 use crate::edge::auth::User;
 use crate::types::{ConnectionId, Instant, ShardId, TenantId};
 use crate::wire::attachments::AttachmentId;
@@ -164,7 +166,7 @@ pub(crate) enum Step {
     Package,
     Download(Box<NewDownload>),
     Forward { original: AttachmentId, to_room: Box<str> },
-    RemoveFile(MessageFile, Option<Key>),
+    RemoveFile(MessageFile, Option<Key>, Option<Box<Remainder>>),
     Reactions,
     Blocks,
     Export { user: Box<str>, reads: u32 },

@@ -32,7 +32,11 @@ impl Planner<'_> {
             return Ok(IMMUTABLE);
         }
 
-        let current = answer.head.thread[0];
+        let [current, is_encrypted] = answer.head.thread;
+        if is_encrypted > 0 {
+            return Ok(Verdict::LeftOut("only its author can edit an encrypted message: erase the message"));
+        }
+
         let mut body = None;
         self.visit(case, current, current, &mut |_, entry| body = Some(entry.body.to_vec()))?;
         let mut body = body.ok_or_else(|| Unreadable("the message has just changed".into()))?;
@@ -41,7 +45,7 @@ impl Planner<'_> {
         let mut orders = Vec::new();
         for (head, ids) in (case.now.head.get()..).zip(files.chunks(FileRemoval::IDS_MAX)) {
             for id in ids {
-                body = without_file(&body, id).body;
+                body = without_file(&body, id).body.into();
             }
             let removal = FileRemoval {
                 epoch: case.now.epoch.get(),

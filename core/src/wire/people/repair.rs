@@ -287,6 +287,7 @@ pub(crate) enum RepairQuery<'a> {
     /// its length. An empty place is the start.
     Remains { deleted: &'a [u8], place: &'a [u8], salt: [u8; 16] },
     /// The ids of a message's files. The head's first thread field is the sequence of the entry with its current body.
+    /// The second is 1 if the room is encrypted.
     Files { room: &'a str, seq: u64 },
 }
 

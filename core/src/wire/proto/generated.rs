@@ -1843,6 +1843,12 @@ pub struct AttachmentRemoveRequest {
     pub seq: u64,
     #[prost(string, tag = "5")]
     pub attachment: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "6")]
+    pub basis: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "7")]
+    pub data: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "8")]
+    pub preview: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "14")]
     pub epoch: ::core::option::Option<u64>,
 }
@@ -2130,7 +2136,7 @@ target!(UploadUrl: url headers expires_at attachment op shard index);
 target!(Header: name value);
 source!(DownloadRequest: room attachment seq name floors consistency epoch lifetime);
 source!(ForwardRequest: room from_room attachment from_seq);
-source!(AttachmentRemoveRequest: room key idempotency_key seq attachment epoch);
+source!(AttachmentRemoveRequest: room key idempotency_key seq attachment basis data preview epoch);
 source!(ReactionsRequest: room seq emoji after limit floors consistency epoch);
 target!(ReactionPage: reactions more after op shard);
 target!(UserReaction: user emoji);

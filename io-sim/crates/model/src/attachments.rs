@@ -133,12 +133,11 @@ pub(crate) fn check_original(tenant: &State, call: &Call, refusals: &mut Refusal
 
 pub(crate) fn check_removal(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
     refusals.when(room.settings.is_immutable, "room_immutable");
-    refusals.when(room.is_encrypted, "room_encrypted");
     let Some(entry) = target(room, call, refusals) else { return };
     refusals.when(entry.kind != MESSAGE, "not_erasable");
     refusals.when(room.erased.contains(&entry.seq), "message_erased");
     if entry.author != call.user() {
-        refusals.when(!call.login.may("manage", call.room()), "forbidden");
+        refusals.when(call.gives("basis") || !call.login.may("manage", call.room()), "forbidden");
         room.check_rank(call, Role::Moderator, when, refusals);
     }
 
@@ -156,6 +155,13 @@ pub(crate) fn remove(room: &mut Room, call: &Call) -> Value {
     let seq = call.members.number("seq");
     for id in removed_by(call) {
         room.uploads.get_mut(id).expect("it was checked").is_removed = true;
+    }
+
+    if let Some(basis) = call.number("basis") {
+        if let Some(preview) = room.uploads.get_mut(call.text("preview")).filter(|it| it.seq == seq) {
+            preview.is_removed = true;
+        }
+        return serde_json::json!({"basis": basis.to_string(), "mls": call.text("data")});
     }
 
     let edit = room.children(seq, EDIT).filter(|edit| !room.erased.contains(&edit.seq)).last();

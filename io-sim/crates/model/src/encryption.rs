@@ -29,7 +29,7 @@ pub(crate) fn check_request(call: &Call, refusals: &mut Refusals) {
 }
 
 pub(crate) fn check_basis(room: &Room, call: &Call, refusals: &mut Refusals) {
-    if ["publish", "edit", "handshake"].contains(&call.method) {
+    if ["publish", "edit", "handshake", "attachment_remove"].contains(&call.method) {
         let given = call.number("basis");
         refusals.when(!room.is_encrypted && given.is_some(), "not_encrypted");
         refusals.when(room.is_encrypted && given.is_none(), "room_encrypted");

@@ -1261,6 +1261,12 @@ type AttachmentRemoveRequest struct {
 	IdempotencyKey *string `json:"idempotency_key,omitzero"`
 	Seq            uint64  `json:"seq,string"`
 	Attachment     string  `json:"attachment"`
+	// In an encrypted room, the sequence of its latest fence.
+	Basis *uint64 `json:"basis,string,omitzero"`
+	// With `basis`: the MLS message of the author's edit, of up to 12,000 bytes in base64.
+	Data *string `json:"data,omitzero"`
+	// With `basis`: the id of the file's preview.
+	Preview *string `json:"preview,omitzero"`
 	// The epoch that the room must have.
 	Epoch *uint64 `json:"epoch,string,omitzero"`
 }

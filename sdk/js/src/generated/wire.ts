@@ -1330,6 +1330,12 @@ export interface AttachmentRemoveRequest {
   idempotency_key?: string;
   seq: U64Like;
   attachment: string;
+  /** In an encrypted room, the sequence of its latest fence. */
+  basis?: U64Like;
+  /** With `basis`: the MLS message of the author's edit, of up to 12,000 bytes in base64. */
+  data?: string;
+  /** With `basis`: the id of the file's preview. */
+  preview?: string;
   /** The epoch that the room must have. */
   epoch?: U64Like;
 }

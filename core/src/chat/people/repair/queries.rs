@@ -87,7 +87,10 @@ pub(in crate::chat::people) fn answer(
 fn list_files(chat: &Chat, source: &mut Source<'_>, message: MessageId, page: &mut Page<'_>) {
     let summary = chat.summary(source, message);
     let current = chat.latest_edit(source, message, &summary).unwrap_or(message.position);
-    page.set_numbers([chat.seq_of(message.room.at(current)).0, 0]);
+    page.set_numbers([
+        chat.seq_of(message.room.at(current)).0,
+        chat.details(message.room).is_encrypted().into(),
+    ]);
 
     for id in chat.files_of(source, message) {
         page.put([id.as_bytes(), &[]]);

@@ -1,5 +1,6 @@
 //! The rules for the members of handshakes and of the methods about devices.
 
+use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
 use data_encoding::BASE64;
@@ -26,9 +27,15 @@ fn device(members: &dyn Arguments<'_>) -> Result<DeviceId, Refusal> {
         .ok_or(Refusal::of_member("device", "must be 32 hexadecimal digits"))
 }
 
-pub(crate) fn handshake<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
-    let (data, is_fence) = (members.required_text("data")?, members.flag("fence")? == Some(true));
+pub(super) fn data<'a>(members: &dyn Arguments<'a>) -> Result<Cow<'a, str>, Refusal> {
+    let data = members.required_text("data")?;
     decode(&data, HANDSHAKE_MAX).ok_or(Refusal::of_member("data", "must be 1 to 12,000 bytes in base64"))?;
+    Ok(data)
+}
+
+pub(crate) fn handshake<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
+    let data = data(members)?;
+    let is_fence = members.flag("fence")? == Some(true);
     members.required_number("basis")?;
     Ok(Request::Encryption(EncryptionRequest::Handshake { key: key(members)?, data, is_fence }))
 }

@@ -69,6 +69,9 @@ impl Generator {
                 let chosen = self.pick_any(named()).filter(|_| self.percent(90));
                 Some(chosen.map_or_else(|| self.seq(room), |it| it.1.seq).into())
             }
+            ("attachment_remove", "preview") => {
+                self.pick_any(named()).filter(|_| self.percent(50)).map(|it| it.0.clone().into())
+            }
             ("reactions", "seq") => {
                 let chosen = self.pick_any(&room.reactions).filter(|_| self.percent(80));
                 Some(chosen.map_or_else(|| self.seq(room), |it| it.0).into())
