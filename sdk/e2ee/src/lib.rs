@@ -7,7 +7,7 @@ mod mls;
 
 pub use tigerchat_e2ee_core::{
     BODY_MAX, Call, Cause, Command, Device, Draft, Event, Failure, Input, Options, Output, Reader, Records,
-    Text, Unreadable, Write,
+    SendOptions, Text, Unreadable, Write,
 };
 
 #[cfg(feature = "client")]

@@ -10,6 +10,11 @@ import { isDeletionInDoubt, mayRetry, retryDelay } from "./retry.js";
 
 const CALLS_MAX = 4096;
 
+export interface ClientCallOptions extends CallOptions {
+  /** With `false`, a temporary failure ends the call too. */
+  retry?: boolean;
+}
+
 interface Call {
   method: string;
   params: object;
@@ -20,6 +25,7 @@ interface Call {
   doubt?: TigerChatError;
   /** It is to be sent as soon as there is a connection. */
   due: boolean;
+  retry: boolean;
   failures: number;
   lastError?: TigerChatError;
   retryTimer?: ReturnType<typeof setTimeout>;
@@ -53,9 +59,9 @@ export class Calls {
     });
   }
 
-  call<T>(method: string, params: object, options: CallOptions = {}): Promise<T> {
+  call<T>(method: string, params: object, options: ClientCallOptions = {}): Promise<T> {
     return new Promise((resolve, reject) => {
-      const { signal } = options;
+      const { signal, retry = true } = options;
       const as = actingUser(options);
       const { state } = this.#connection;
       throwIfAborted(signal);
@@ -67,7 +73,7 @@ export class Calls {
       const abort = (): void => call.settle(abortReason(signal!), true);
       const deadline = setTimeout(() => call.settle(timeoutError(method, this.#connection, call.lastError), true), this.#deadline);
       const call: Call = {
-        method, params: copy, as, epoch, due: true, failures: 0,
+        method, params: copy, as, epoch, retry, due: true, failures: 0,
         settle: (outcome, failed) => {
           this.#calls.delete(call);
           clearTimeout(deadline);
@@ -91,7 +97,7 @@ export class Calls {
     const onReply = (outcome: unknown): void => {
       if (!this.#calls.has(call)) return;
       if (!(outcome instanceof TigerChatError)) return call.settle(outcome, false);
-      if (!mayRetry(call.method, outcome, link.checksConditions)) return call.settle(outcome, true);
+      if (!call.retry || !mayRetry(call.method, outcome, link.checksConditions)) return call.settle(outcome, true);
       if (isDeletionInDoubt(call.method, outcome)) call.doubt = outcome;
       call.lastError = outcome;
       const retry = (): void => {

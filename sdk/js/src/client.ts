@@ -1,7 +1,7 @@
 import { throwIfAborted } from "./abort.js";
-import { actingUser, Api, type CallOptions, content, only } from "./api.js";
+import { actingUser, Api, content, only } from "./api.js";
 import { watchBadges } from "./rooms/badges.js";
-import { Calls, closedError, snapshot, timeoutError } from "./calls.js";
+import { Calls, type ClientCallOptions, closedError, snapshot, timeoutError } from "./calls.js";
 import { verifyEvent } from "./chain.js";
 import { Connection, type ConnectionOptions, type ConnectionState, type Login } from "./connection.js";
 import { Emitter } from "./emitter.js";
@@ -145,6 +145,16 @@ export class Client extends Api {
   /** Without the option `user`, it is known from the first connection on. */
   get user(): string | undefined {
     return this.#connection.user;
+  }
+
+  /** The tenant's id. Without the option `tenant`, it is known from the first connection on. */
+  get tenant(): number | undefined {
+    return this.#connection.tenant;
+  }
+
+  /** The WebSocket URL of each edge. */
+  get urls(): readonly string[] {
+    return this.#connection.urls;
   }
 
   /** What the server of the current or last connection can do. It is empty before the first, and for an older server. */
@@ -291,7 +301,7 @@ export class Client extends Api {
     return page;
   }
 
-  call<M extends Method>(method: M, params: Params<M>, options?: CallOptions): Promise<Result<M>> {
+  call<M extends Method>(method: M, params: Params<M>, options?: ClientCallOptions): Promise<Result<M>> {
     return this.#calls.call(method, params, options);
   }
 

@@ -62,8 +62,8 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push; to
   features: readonly Feature[] = [];
   readonly epochs = new Epochs();
   readonly heads = new Heads();
+  readonly urls: readonly string[];
   readonly #options: ConnectionOptions;
-  readonly #urls: string[];
   readonly #ticker: ReturnType<typeof setInterval>;
   readonly #stopWake: () => void;
   #token: ConnectionOptions["token"];
@@ -100,8 +100,8 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push; to
     this.#token = this.#tried = this.#accepted = options.token;
     this.user = options.user;
     this.tenant = options.tenant;
-    this.#urls = endpoints(options.url, "ws");
-    this.#edge = Math.floor(Math.random() * this.#urls.length);
+    this.urls = endpoints(options.url, "ws");
+    this.#edge = Math.floor(Math.random() * this.urls.length);
     this.#ticker = setInterval(() => this.#tick(), TICK_MS);
     this.#stopWake = onWake(() => this.#wake());
     // Deferred, so that the caller can add listeners first.
@@ -163,7 +163,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push; to
   }
 
   #open(token: string): void {
-    const edge = this.#urls[this.#edge++ % this.#urls.length]!;
+    const edge = this.urls[this.#edge++ % this.urls.length]!;
     try {
       const link: Link = (this.#current = new Link(edge, this.#options.socket ?? openStandardSocket, Boolean(this.#options.verify), {
         open: () => this.#login(link, edge, token),

@@ -169,6 +169,20 @@ impl Client {
             Ok(on_outcome)
         })
     }
+
+    /// Like [`Commands::call`], but a temporary refusal ends it too. It is for `tigerchat-e2ee`, which has its own outbox.
+    #[doc(hidden)]
+    pub async fn attempt(&self, method: &str, params: &serde_json::Value) -> Result<serde_json::Value> {
+        let params = Json::of(params)?;
+        let (outcome, on_outcome) = oneshot::channel();
+        self.shared().update(|inner| {
+            inner.session.call(self.shared().now(), method, params).map(|ticket| {
+                inner.session.report_refusals(ticket);
+                inner.calls.insert(ticket, (None, outcome));
+            })
+        })?;
+        Ok(on_outcome.await.unwrap_or(Err(Failure::Closed))?.parse()?)
+    }
 }
 
 impl Commands for Client {

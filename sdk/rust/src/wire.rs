@@ -24,17 +24,20 @@ pub struct RefreshRequest {
 #[derive(Clone, Debug, Default, serde::Serialize)]
 #[non_exhaustive]
 #[cfg(test)]
-pub struct PingRequest {}
+pub struct PingRequest {
+}
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
 #[non_exhaustive]
 #[cfg(test)]
-pub struct WhoamiRequest {}
+pub struct WhoamiRequest {
+}
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
 #[non_exhaustive]
 #[cfg(test)]
-pub struct StatusRequest {}
+pub struct StatusRequest {
+}
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
 #[non_exhaustive]
@@ -751,7 +754,8 @@ pub struct UserDeletionRequest {
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-pub struct Empty {}
+pub struct Empty {
+}
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 #[serde(default)]

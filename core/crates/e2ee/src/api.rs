@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::failure::Failure;
+use crate::sending::SendOptions;
 use crate::trust::Authorship;
 
 /// A new device of a user who has others needs `recovery_key`, `link` or `new_identity`.
@@ -81,6 +82,10 @@ pub enum Command {
     Export(Vec<Text>),
     /// Takes an archive, and its recovery key unless that is the current one. Gives the number of texts that still exist.
     Import(String, Option<String>),
+    /// Like [`Command::Send`].
+    SendWith(Draft, SendOptions),
+    /// Gives the sequence of the last entry that the device has read in a room. It needs no connection.
+    Cursor(String),
 }
 
 /// A message or an edit that is to be sent. Without a body, it only brings the room's group up to date.
@@ -271,5 +276,12 @@ pub enum Event {
     /// The device does nothing any more.
     Stopped {
         error: Failure,
+    },
+    /// Like [`Event::Queued`], for a draft with options.
+    #[serde(rename = "queued")]
+    QueuedWith {
+        id: String,
+        draft: Draft,
+        options: SendOptions,
     },
 }

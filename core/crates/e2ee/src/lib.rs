@@ -22,6 +22,7 @@ mod failure;
 pub mod identity;
 mod json;
 mod room;
+mod sending;
 mod storage;
 mod trust;
 
@@ -30,6 +31,7 @@ pub use self::api::{
 };
 pub use self::device::Device;
 pub use self::failure::{Cause, Failure};
+pub use self::sending::SendOptions;
 pub use self::storage::Records;
 pub use self::trust::{Authorship, Identity, Trust};
 

@@ -84,7 +84,7 @@ impl Driver {
                     Event::Done { id, outcome } if waiting.contains_key(&id) => {
                         drop(waiting.remove(&id).map(|it| it.send(outcome.map_err(Into::into))));
                     }
-                    Event::Queued { .. } => {}
+                    Event::Queued { .. } | Event::QueuedWith { .. } => {}
                     event => {
                         if let Event::Stopped { error } = &event {
                             std::mem::take(&mut waiting)
@@ -101,7 +101,12 @@ impl Driver {
     fn call(&self, Call { id, method, params }: Call) {
         let (client, requests) = (self.client.clone(), self.requests.0.clone());
         self.runtime.spawn(async move {
-            let outcome = client.call::<Value>(method, &params).await.map_err(|error| failure_of(&error));
+            // The device must learn of slow mode, so that other writes can overtake the message.
+            let outcome = match method {
+                "publish" => client.attempt(method, &params).await,
+                _ => client.call(method, &params).await,
+            };
+            let outcome = outcome.map_err(|error| failure_of(&error));
             requests.send(Request::Input(Input::Reply(id, outcome))).is_ok()
         });
     }

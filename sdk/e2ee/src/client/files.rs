@@ -10,11 +10,14 @@ use openmls_traits::crypto::OpenMlsCrypto as _;
 use openmls_traits::random::OpenMlsRand as _;
 use openmls_traits::types::AeadType::Aes256Gcm;
 use serde::Serialize;
-use tigerchat_client::{Attachment, Error::AttachmentMismatch, NewFile, Receipt};
+use serde_json::{Value, json};
+use tigerchat_client::{
+    Attachment, Commands as _, Error::AttachmentMismatch, ErrorCode, NewFile, Page, Receipt,
+};
 use tokio::task::spawn_blocking;
 
 use super::{Encryption, Error, Result};
-use crate::{Cause, Draft, Failure};
+use crate::{Cause, Draft, Failure, SendOptions};
 
 const OPAQUE: &str = "application/octet-stream";
 const NONCE: [u8; 12] = [0; 12];
@@ -64,6 +67,58 @@ impl Encryption {
         let ciphertext = self.client.download(room, seq, &stored).await?;
         let content = spawn_blocking(move || decrypt(&key, &ciphertext)).await.map_err(|_| Error::Closed)?;
         Ok(content.ok_or(AttachmentMismatch)?)
+    }
+
+    /// Copies a file and its preview from any room into an encrypted one, under fresh keys. The result is like that of
+    /// [`Self::upload`].
+    pub async fn forward(
+        &self,
+        room: &str,
+        seq: u64,
+        file: &Attachment,
+        to_room: &str,
+    ) -> Result<Attachment> {
+        let mut copy = self.copy(room, seq, file, to_room).await?;
+        if let Some(preview) = &file.preview {
+            copy.preview = Some(self.copy(room, seq, preview, to_room).await?.into());
+        }
+        Ok(copy)
+    }
+
+    async fn copy(&self, room: &str, seq: u64, file: &Attachment, to_room: &str) -> Result<Attachment> {
+        let content = match file.key {
+            Some(_) => self.download(room, seq, file).await?,
+            None => self.client.download(room, seq, file).await?,
+        };
+        let mut copy = self.upload(to_room, NewFile::new(&file.name, &file.content_type, content)).await?;
+        copy.width = file.width;
+        copy.height = file.height;
+        Ok(copy)
+    }
+
+    /// Removes a file and its preview from one's own message. Readers get an edit. It needs the feature `content`.
+    pub async fn remove_attachment(&self, room: &str, seq: u64, id: &str) -> Result<Receipt> {
+        let unknown = || Error::Client(tigerchat_client::Failure::from(ErrorCode::AttachmentUnknown).into());
+        let query =
+            json!({"room": room, "from": seq, "limit": 1, "current": true, "consistency": "linearizable"});
+        let page: Page = self.client.call("history", &query).await?;
+        let entry = page.messages.first().filter(|it| it.seq == seq).ok_or_else(unknown)?;
+        // The device would sign another user's text as its own.
+        if entry.author != self.client.connected().await?.user {
+            return Err(Error::Client(tigerchat_client::Failure::from(ErrorCode::Forbidden).into()));
+        }
+        let Some(Ok(mut body)) = self.decrypt(room, entry).await? else { return Err(unknown()) };
+        let file = Attachment::all_in(&body).into_iter().find(|it| it.id == id).ok_or_else(unknown)?;
+
+        if let Value::Array(files) = &mut body["attachments"] {
+            files.retain(|it| it["id"] != id);
+        }
+        let body = Some(body.to_string());
+        let draft = Draft { room: room.into(), body, parent: seq, is_edit: true, ..Draft::default() };
+        let mut options = SendOptions::default();
+        options.removed_file = Some(file.id);
+        options.removed_preview = file.preview.map(|it| it.id);
+        self.send_with(draft, options).await
     }
 }
 

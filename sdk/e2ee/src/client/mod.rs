@@ -19,7 +19,9 @@ use tokio::sync::{mpsc, oneshot};
 use self::driver::{Driver, Request};
 pub use self::error::{Error, Result};
 pub use self::store::Store;
-use crate::{Cause, Command, Device, Draft, Event, Failure, Mls, Options, Reader, Text, Unreadable};
+use crate::{
+    Cause, Command, Device, Draft, Event, Failure, Mls, Options, Reader, SendOptions, Text, Unreadable,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
@@ -128,7 +130,12 @@ impl Encryption {
 
     /// The general form of the three above.
     pub async fn send(&self, draft: Draft) -> Result<Receipt> {
-        Ok(serde_json::from_str(&self.run(Command::Send(draft)).await?.to_string())?)
+        self.send_with(draft, SendOptions::default()).await
+    }
+
+    /// Like [`Self::send`], for example with an idempotency key.
+    pub async fn send_with(&self, draft: Draft, options: SendOptions) -> Result<Receipt> {
+        Ok(serde_json::from_str(&self.run(Command::SendWith(draft, options)).await?.to_string())?)
     }
 
     /// Returns when the store has all of a room's messages, erasures and expiries so far.

@@ -44,3 +44,23 @@ async fn a_member_reads_a_file_and_the_vector_and_the_store_has_only_ciphertext(
     let gone = client.download("team", seq, &changed).await.unwrap_err();
     assert_eq!(gone.code(), Some(ErrorCode::AttachmentUnknown));
 }
+
+#[tokio::test]
+async fn a_forwarded_file_outlasts_the_removal_of_its_original() {
+    let server = Server::start();
+    let (client, ada) = open(&server, "ada").await;
+    for room in ["team", "family"] {
+        ada.create_room(room, &[]).await.unwrap();
+    }
+    let file = ada.upload("team", NewFile::new("plan.txt", "text/plain", "plan")).await.unwrap();
+    let seq = ada.publish_files("team", 0, "look", std::slice::from_ref(&file)).await.unwrap().seq;
+    let copy = ada.forward("team", seq, &file, "family").await.unwrap();
+    let forwarded = ada.publish_files("family", 0, "", std::slice::from_ref(&copy)).await.unwrap().seq;
+
+    ada.remove_attachment("team", seq, &file.id).await.unwrap();
+    let edit = client.history("team", HistoryQuery::default()).await.unwrap().messages.pop().unwrap();
+    let body = ada.decrypt("team", &edit).await.unwrap().unwrap().unwrap();
+    assert_eq!(body, serde_json::json!({"text": "look", "attachments": []}));
+    assert!(ada.download("team", seq, &file).await.is_err());
+    assert_eq!(ada.download("family", forwarded, &copy).await.unwrap(), b"plan");
+}

@@ -6,5 +6,6 @@ mod files;
 mod golden;
 mod mls;
 mod scenarios;
+mod sending;
 mod server;
 mod vectors;

@@ -14,6 +14,7 @@ use crate::failure::{Cause, Failure};
 use crate::identity::{Credential, from_code, revocation, revoked_by, safety_number, to_code};
 use crate::json::Members as _;
 use crate::room::Room;
+use crate::sending::SendOptions;
 
 pub(super) enum Awaited {
     /// The device's registration, or for an import the end of another one.
@@ -42,7 +43,11 @@ impl<C: Crypto> Device<C> {
             }
             Command::Describe if !cx.is_listed => self.awaited.push((id, Awaited::Turn(command))),
             Command::Describe => self.describe(id),
-            Command::Send(draft) => self.with_room(&draft.room.clone(), |room, cx| room.queue(cx, id, draft)),
+            Command::Send(draft) => self.on_command(id, Command::SendWith(draft, SendOptions::default())),
+            Command::SendWith(draft, options) => {
+                self.with_room(&draft.room.clone(), |room, cx| room.queue(cx, id, draft, options));
+            }
+            Command::Cursor(room) => cx.done(id, Ok(self.rooms.get(&room).map_or(0, Room::cursor).into())),
             Command::Cancel(draft) => {
                 let is_cancelled = self.rooms.values_mut().any(|room| room.cancel(cx, &draft));
                 cx.done_once(id, Ok(is_cancelled.into()));

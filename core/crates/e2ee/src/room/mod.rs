@@ -10,6 +10,8 @@ mod outbox;
 mod planning;
 mod readers;
 mod reading;
+mod sent_keys;
+mod slow_mode;
 mod writing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +24,7 @@ use self::import::Import;
 use self::outbox::Item;
 use self::planning::Planning;
 use self::reading::Reading;
+use self::sent_keys::SentKey;
 use self::writing::{Handshake, Writing};
 use crate::api::Write;
 use crate::context::Context;
@@ -87,6 +90,7 @@ pub(crate) struct Room<C: Crypto> {
     /// Those since the last fence.
     parts: Table<Part>,
     outbox: Table<Item>,
+    sent_keys: Table<SentKey>,
     handshake: Stored<Option<Handshake>>,
     /// Whether each is approved, by its identity key followed by its user.
     readers: Stored<BTreeMap<String, bool>>,
@@ -108,6 +112,7 @@ impl<C: Crypto> Room<C> {
             slots: ["group0/", "group1/"].map(|it| Slot::load(records, key(it))),
             parts: Table::load(records, key("part/")),
             outbox: Table::load(records, key("outbox/")),
+            sent_keys: Table::load(records, key("sent/")),
             handshake: Stored::load(records, key("handshake")),
             readers: Stored::load(records, key("readers")),
             awaits_approval: false,
@@ -139,6 +144,7 @@ impl<C: Crypto> Room<C> {
         self.slots.iter_mut().for_each(|it| it.save(writes));
         self.parts.save(writes);
         self.outbox.save(writes);
+        self.sent_keys.save(writes);
         self.handshake.save(writes);
         self.readers.save(writes);
     }
@@ -156,6 +162,10 @@ impl<C: Crypto> Room<C> {
 
     pub(crate) fn position(&self) -> (u64, Option<&str>) {
         (self.state.time, self.is_current().then_some(&self.state.check))
+    }
+
+    pub(crate) fn cursor(&self) -> u64 {
+        self.state.seq
     }
 
     fn is_current(&self) -> bool {

@@ -12,16 +12,19 @@ use super::entries::is_body;
 use crate::api::{Draft, Event};
 use crate::context::Context;
 use crate::crypto::{Crypto, Group as _};
-use crate::envelope::{EDIT, MESSAGE, binding, entry_key};
+use crate::envelope::{EDIT, MESSAGE, binding, digest, entry_key, hex};
 use crate::failure::{Cause, Failure};
 use crate::json::Members as _;
+use crate::sending::SendOptions;
 
 const DRAFTS_MAX: usize = 1_000;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Item {
-    id: String,
+    pub(super) id: String,
     pub(super) draft: Draft,
+    #[serde(default)]
+    pub(super) options: SendOptions,
     /// The epoch of the room that it is for, or zero for whichever has the name.
     pub(super) epoch: u64,
     /// The members of its command, once it is encrypted.
@@ -35,11 +38,40 @@ impl Item {
 
     /// It is not random, so that a restored store recognizes what has been sent since.
     fn key(&self, basis: u64) -> String {
-        format!("{} {basis}", self.id)
+        self.application_key().unwrap_or_else(|| format!("{} {basis}", self.id))
+    }
+
+    /// The form in which the server gets the application's key.
+    pub(super) fn application_key(&self) -> Option<String> {
+        let key = self.options.idempotency_key.as_ref()?;
+        Some(hex(&digest(format!("{} {key}", self.draft.room).as_bytes())))
+    }
+
+    /// The method and the parameters that send its ciphertext.
+    fn request(&self, mut params: Value) -> (&'static str, Value) {
+        if !self.draft.is_edit {
+            if self.options.mention_room {
+                params["mention_room"] = true.into();
+            }
+            return ("publish", params);
+        }
+        let Some(file) = &self.options.removed_file else { return ("edit", params) };
+
+        let mut removal = json!({"attachment": file, "preview": self.options.removed_preview, "data": params["body"]["mls"]});
+        for name in ["room", "epoch", "idempotency_key", "basis", "seq"] {
+            removal[name] = params[name].take();
+        }
+        ("attachment_remove", removal)
     }
 
     fn queued(&self) -> Event {
-        Event::Queued { id: self.id.clone(), draft: self.draft.clone() }
+        let id = self.id.clone();
+        let draft = self.draft.clone();
+        if self.options == SendOptions::default() {
+            Event::Queued { id, draft }
+        } else {
+            Event::QueuedWith { id, draft, options: self.options.clone() }
+        }
     }
 }
 
@@ -56,7 +88,7 @@ impl<C: Crypto> Room<C> {
         self.outbox.values().map(Item::queued)
     }
 
-    pub(crate) fn queue(&mut self, cx: &mut Context<C>, id: String, draft: Draft) {
+    pub(crate) fn queue(&mut self, cx: &mut Context<C>, id: String, draft: Draft, options: SendOptions) {
         if let Some(item) = self.outbox.values().find(|it| it.id == id) {
             cx.emit(item.queued());
         } else if !draft.body.as_deref().is_none_or(is_body) {
@@ -68,7 +100,7 @@ impl<C: Crypto> Room<C> {
             if epoch == 0 {
                 self.refresh(cx);
             }
-            let item = Item { id, draft, epoch, call: None };
+            let item = Item { id, draft, options, epoch, call: None };
             cx.emit(item.queued());
             self.outbox.push(item);
         }
@@ -88,6 +120,10 @@ impl<C: Crypto> Room<C> {
         let (Draft { body, parent, is_edit, mentions, attachments, .. }, basis, epoch) =
             (item.draft.clone(), self.state.basis, self.state.epoch);
         let Some(body) = body else { return self.finish_draft(cx, Ok(Value::Null)) };
+        if let Some(position) = self.first_result(cx, item) {
+            return self.finish_draft(cx, Ok(position));
+        }
+
         let key = item.key(basis);
         let binding = binding(item.kind(), parent, basis, &entry_key(&key));
         let Some(message) =
@@ -106,12 +142,13 @@ impl<C: Crypto> Room<C> {
         attachments.into_iter().for_each(|ids| call["attachments"] = ids.into());
         let item = self.outbox.first_mut().expect("it was just read");
         (item.epoch, item.call) = (epoch, Some(call));
+        self.writing.slow_mode.is_first_attempt = true;
         self.poll_ciphertext(cx);
     }
 
     /// Sends or ends the first draft if it is encrypted. Returns whether it still is.
     pub(super) fn poll_ciphertext(&mut self, cx: &mut Context<C>) -> bool {
-        let Some(Item { draft, call: Some(call), .. }) = self.outbox.first() else { return false };
+        let Some(item @ Item { call: Some(call), .. }) = self.outbox.first() else { return false };
         match &self.writing.reply {
             // Its entry has expired, or is out of reach.
             Some(reply) if self.state.is_out || reply.number("seq") <= self.state.seq => {
@@ -122,21 +159,12 @@ impl<C: Crypto> Room<C> {
             None if (self.state.is_out || self.is_caught_up(cx))
                 && cx.calls.count(&self.writing_lane()) == 0 =>
             {
-                cx.calls.write(
-                    self.writing_lane(),
-                    if draft.is_edit { "edit" } else { "publish" },
-                    call.clone(),
-                );
+                let (method, params) = item.request(call.clone());
+                cx.calls.write(self.writing_lane(), method, params);
             }
             _ => {}
         }
         true
-    }
-
-    pub(crate) fn on_delay(&self, cx: &mut Context<C>, error: &Failure) {
-        if let Some(item) = self.outbox.first().filter(|_| !error.is(Cause::Unanswered)) {
-            cx.emit(Event::Waiting { id: item.id.clone(), error: error.clone() });
-        }
     }
 
     /// If the entry is that of a draft, ends the draft and returns its body. A sender cannot decrypt its own message.
@@ -144,7 +172,14 @@ impl<C: Crypto> Room<C> {
         let basis = if entry["erased"] == true { self.state.basis } else { entry["body"].number("basis") };
         let is_it = |it: &Item| {
             let keys = [it.key(basis), it.key(it.call.as_ref().map_or(basis, |call| call.number("basis")))];
-            (it.kind(), it.draft.parent) == (entry.number("kind"), entry.number("parent"))
+            // Another draft or device may have used the application's key for another text.
+            let is_same_text = it.options.idempotency_key.is_none()
+                || it
+                    .call
+                    .as_ref()
+                    .is_some_and(|call| entry["erased"] == true || call["body"] == entry["body"]);
+            is_same_text
+                && (it.kind(), it.draft.parent) == (entry.number("kind"), entry.number("parent"))
                 && keys.iter().any(|key| entry["key"] == entry_key(key))
         };
         let item = (entry["author"] == *cx.keys.user).then(|| self.outbox.take(&is_it))??;
@@ -155,7 +190,9 @@ impl<C: Crypto> Room<C> {
         if item.call.is_some() {
             self.end_write(cx);
         }
-        cx.done_once(item.id, Ok(position_of(entry)));
+        let position = position_of(entry);
+        self.remember_key(cx, &item, &position);
+        cx.done_once(item.id, Ok(position));
         item.draft.body
     }
 
@@ -168,6 +205,9 @@ impl<C: Crypto> Room<C> {
 
     pub(super) fn finish_draft(&mut self, cx: &mut Context<C>, outcome: Result<Value, Failure>) {
         if let Some(item) = self.outbox.take(&|_| true) {
+            if let Ok(position @ Value::Object(_)) = &outcome {
+                self.remember_key(cx, &item, position);
+            }
             cx.done_once(item.id, outcome);
         }
         self.end_write(cx);

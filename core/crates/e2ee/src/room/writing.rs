@@ -6,6 +6,7 @@ use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::slow_mode::SlowMode;
 use super::{Room, Standing};
 use crate::api::Call;
 use crate::calls::Lane;
@@ -37,6 +38,7 @@ pub(super) struct Writing {
     sent: usize,
     /// The reply to the first draft, whose entry has not been read yet.
     pub(super) reply: Option<Value>,
+    pub(super) slow_mode: SlowMode,
     /// The handshakes in a row that have lost to another fence, and the end of the pause after the last.
     conflicts: u32,
     resume_at: u64,
@@ -79,7 +81,7 @@ impl<C: Crypto> Room<C> {
         if self.poll_ciphertext(cx) || !self.is_caught_up(cx) {
             return;
         }
-        let has_draft = !self.outbox.is_empty();
+        let has_draft = self.choose_draft(cx);
         if self.handshake.is_none()
             && cx.is_listed
             && cx.is_due(self.writing.resume_at)
@@ -195,9 +197,11 @@ impl<C: Crypto> Room<C> {
             (json!(cx.keys.user), entry_key(params.text("idempotency_key")).into());
         if *method == "handshake" {
             (entry["kind"], entry["body"]) = (HANDSHAKE.into(), params.clone());
-        } else if let Some(item) = self.outbox.first() {
+        } else if let Some(item) = self.outbox.first()
+            && let Some(call) = &item.call
+        {
             (entry["kind"], entry["parent"], entry["body"]) =
-                (item.kind().into(), item.draft.parent.into(), params["body"].clone());
+                (item.kind().into(), item.draft.parent.into(), call["body"].clone());
             self.writing.reply = Some(entry.clone());
         }
         self.expect(entry.number("seq"));

@@ -43,6 +43,8 @@ struct Call {
     /// When it may be sent. `None` while it is in flight.
     send_at: Option<Instant>,
     failures: u32,
+    /// The application handles temporary refusals.
+    reports_refusals: bool,
 }
 
 impl Call {
@@ -58,6 +60,7 @@ impl Call {
             deadline,
             is_stored: false,
             fixed: None,
+            reports_refusals: false,
             send_at,
             failures: 0,
         }
@@ -194,6 +197,12 @@ impl Calls {
         }
     }
 
+    pub(super) fn report_refusals(&mut self, ticket: Ticket) {
+        if let Some(call) = self.0.get_mut(&ticket) {
+            call.reports_refusals = true;
+        }
+    }
+
     /// Takes over a marker from the store.
     pub(super) fn restore(&mut self, cx: &Context, marker: QueuedWrite, target: Target) {
         let call = Call::new(cx, &marker.method, marker.params, target);
@@ -243,7 +252,7 @@ impl Calls {
         call.note_room(cx, &reply, common);
         let result = match reply {
             Ok(result) => Ok(result.into()),
-            Err(error) if !error.temporary || call.is_signal() => {
+            Err(error) if !error.temporary || call.is_signal() || call.reports_refusals => {
                 Err(Failure::of(error, call.is_in_doubt && call.key.is_some()))
             }
             Err(error) if error.leaves_doubt() && !call.may_repeat() => Err(Failure::of(error, true)),

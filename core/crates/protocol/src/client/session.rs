@@ -150,6 +150,12 @@ impl Session {
         self.calls.add(&mut self.cx, ticket, method, params, is_offline).map(|()| ticket)
     }
 
+    /// Makes a temporary refusal the outcome of this call.
+    #[doc(hidden)]
+    pub fn report_refusals(&mut self, ticket: Ticket) {
+        self.calls.report_refusals(ticket);
+    }
+
     /// Follows a room. [`Output::Room`] reports what arrives. Any number of subscriptions can share a room.
     pub fn subscribe(&mut self, room: &str, options: SubscribeOptions) -> Result<Ticket, Failure> {
         let ticket = self.next_ticket()?;
