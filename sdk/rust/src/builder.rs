@@ -261,6 +261,7 @@ impl Builder {
             #[cfg(feature = "http")]
             access,
         ));
+        shared.address.get_or_init(|| self.edges.iter().min().cloned().unwrap_or_default());
         tokio::spawn(
             Driver {
                 shared: shared.clone(),

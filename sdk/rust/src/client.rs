@@ -35,6 +35,16 @@ impl Drop for Owner {
     }
 }
 
+/// What a client knows of its login, also without a connection. `tigerchat-e2ee` compares it with the owner of a store.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct KnownLogin {
+    pub address: Option<String>,
+    pub user: Option<String>,
+    pub tenant: Option<tigerchat_protocol::types::TenantId>,
+}
+
 impl Client {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         Self(Arc::new(Owner { shared, closes_client: true }))
@@ -65,6 +75,17 @@ impl Client {
     #[must_use]
     pub fn state(&self) -> watch::Receiver<State> {
         self.shared().state.subscribe()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn known_login(&self) -> KnownLogin {
+        let inner = self.shared().lock();
+        KnownLogin {
+            address: self.shared().address.get().cloned(),
+            user: inner.session.user().map(Into::into),
+            tenant: inner.session.tenant(),
+        }
     }
 
     /// Waits until there is a connection. Fails if the client has closed.

@@ -48,7 +48,7 @@ pub use crate::attachments::{Attachment, Header, SignedUrl};
 pub use crate::batch::{Change, Record};
 pub use crate::builder::Builder;
 pub use crate::changes::{ChangeItem, ChangePage, Changes, Removal};
-pub use crate::client::Client;
+pub use crate::client::{Client, KnownLogin};
 pub use crate::commands::Commands;
 pub use crate::conditions::Conditional;
 pub use crate::devices::{ClaimedPackage, Device, DevicePage, DeviceUpdate, UserDevices};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::Waker;
 
 use tigerchat_protocol::client::{Notice, Output, Session};
@@ -109,6 +109,8 @@ pub(crate) struct Shared {
     pub(crate) drained: watch::Sender<()>,
     #[cfg(feature = "http")]
     pub(crate) access: Access,
+    /// The edge whose address sorts first.
+    pub(crate) address: OnceLock<String>,
     /// The number of untaken updates at which a subscription is paused.
     backlog_max: usize,
     origin: runtime::Instant,
@@ -227,6 +229,7 @@ impl Shared {
         }
         Self {
             inner: Mutex::new(inner),
+            address: OnceLock::new(),
             wake: Notify::new(),
             state: watch::Sender::new(State::Connecting),
             inbox: watch::Sender::default(),

@@ -23,6 +23,14 @@ pub struct Options {
     pub approval: bool,
     /// The bytes of a handshake, for a server whose limit for bodies is below the default.
     pub part_bytes: Option<usize>,
+    /// Where the client connects. At another address than the store's last, the server must have its device or its messages.
+    pub address: Option<String>,
+    /// The client's tenant, if that is known without a connection.
+    pub tenant: Option<u64>,
+    /// Accepts a server that has nothing of the store, such as an old backup that was restored at a new address.
+    pub adopt: bool,
+    /// Starts a new device in the locked store of a removed one, with the identity that the store has kept.
+    pub unlock: bool,
 }
 
 impl fmt::Debug for Options {
@@ -47,6 +55,10 @@ pub enum Input {
     Command(String, Command),
     /// The answer to the [`Read`] with this id, in order.
     Texts(u64, Vec<Text>),
+    /// The host has lost its connection, or has failed to get one. Until the next, the device answers from its store.
+    Offline,
+    /// The cluster's id from the login, after [`Self::Connected`]. With it, rooms are read while the tenant's first shard is down.
+    Cluster(String),
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -54,6 +66,7 @@ pub enum Input {
 #[non_exhaustive]
 pub enum Command {
     /// Once the device is registered, gives its `device` id, the `recovery_key`, the `pending` drafts and the pinned `rooms`.
+    /// `outstanding` is true if it is offline, or a shard is down, so that some rooms may not know of it.
     Describe,
     /// Gives the position of the entry.
     Send(Draft),
@@ -86,6 +99,10 @@ pub enum Command {
     SendWith(Draft, SendOptions),
     /// Gives the sequence of the last entry that the device has read in a room. It needs no connection.
     Cursor(String),
+    /// Like [`Self::Describe`], but it waits until nothing is `outstanding`, however long that takes.
+    Ready,
+    /// Deletes all that the store has of a room that the user cannot read any more, including its pin.
+    Forget(String),
 }
 
 /// A message or an edit that is to be sent. Without a body, it only brings the room's group up to date.
@@ -283,5 +300,9 @@ pub enum Event {
         id: String,
         draft: Draft,
         options: SendOptions,
+    },
+    /// [`Command::Forget`] has undone [`Self::Pinned`].
+    Unpinned {
+        room: String,
     },
 }

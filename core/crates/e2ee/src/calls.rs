@@ -12,6 +12,7 @@ const PAUSE: (u64, u64) = (50, 5_000);
 /// Where an answer goes. A room's lanes have its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
+    Owner,
     Account,
     Listing,
     Command(String),
@@ -85,10 +86,11 @@ impl Calls {
         Some(pending.lane.clone())
     }
 
-    /// Returns the time of the next retry.
-    pub(crate) fn send_due(&mut self, now: u64, out: &mut Vec<Call>) -> u64 {
+    /// Returns the time of the next retry. Until the connection is known to be the owner's, only that check is sent.
+    pub(crate) fn send_due(&mut self, now: u64, is_owner: bool, out: &mut Vec<Call>) -> u64 {
         let in_flight = self.pending.iter().filter(|it| it.due.is_none() && it.failures == 0).count();
         let due = self.pending.iter_mut().filter(|it| it.due.is_some_and(|due| due <= now));
+        let due = due.filter(|it| is_owner || it.lane == Lane::Owner);
         for pending in due.take(IN_FLIGHT_MAX.saturating_sub(in_flight)) {
             pending.due = None;
             out.push(pending.call.clone());

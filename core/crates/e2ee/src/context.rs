@@ -6,8 +6,9 @@ use serde_json::Value;
 use crate::api::{Event, Options, Output, Read};
 use crate::calls::Calls;
 use crate::crypto::{Crypto, Key};
+use crate::envelope::hex;
 use crate::failure::Failure;
-use crate::identity::Credential;
+use crate::identity::{Credential, device_id};
 use crate::json::Members as _;
 use crate::storage::{Stored, Table};
 use crate::trust::Pin;
@@ -29,6 +30,16 @@ pub(crate) struct Keys {
     pub(crate) credential: Vec<u8>,
     /// The server's time of the first registration, or zero.
     pub(crate) registered: u64,
+}
+
+impl Keys {
+    /// Makes them those of a new device, which has no credential yet.
+    pub(crate) fn renew_device(&mut self, crypto: &mut impl Crypto) {
+        self.seed = crypto.random();
+        self.device = hex(&device_id(&crypto.signature_key(&self.seed)));
+        self.credential.clear();
+        self.registered = 0;
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -78,7 +89,6 @@ impl<C: Crypto> Context<C> {
     }
 
     /// Asks the host for stored texts, and returns the id of its answer.
-    #[allow(dead_code, reason = "its callers follow")]
     pub(crate) fn read_texts(&mut self, room: &str, from: u64, to: u64) -> u64 {
         let id = self.calls.next_id();
         self.out.reads.push(Read { id, room: room.into(), from, to });

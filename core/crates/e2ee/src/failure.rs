@@ -47,7 +47,7 @@ causes! {
     RecoveryKeyInvalid = 20002, "recovery_key_invalid", "the recovery key is mistyped, or is not this user's";
     LinkCodeInvalid = 20003, "link_code_invalid", "the link code is mistyped, or is of another user's device";
     ArchiveInvalid = 20004, "archive_invalid", "the archive is damaged, or was made with another recovery key";
-    DeviceRemoved = 20005, "device_removed", "this device was removed, and its store is now empty";
+    DeviceRemoved = 20005, "device_removed", "this device was removed, and its store is now empty or locked";
     NotApproved = 20006, "not_approved", "the application has refused one of the room's readers";
     TextInvalid = 20007, "text_invalid", "an encrypted body must be JSON of at most 11,264 bytes";
     RoomTooLarge = 20008, "room_too_large", "the room's members have more than 500 devices";
@@ -59,6 +59,10 @@ causes! {
     ServerTooOld = 20014, "server_too_old", "the server lacks the feature `encryption`";
     CryptoFailed = 20015, "crypto_failed", "the MLS library has refused to create a group";
     ArgumentInvalid = 20016, "argument_invalid", "an argument or an option has the wrong type";
+    StoreOfOtherTenant = 20020, "store_of_other_tenant", "the store belongs to a user of another tenant: give each tenant's users their own";
+    StoreOfOtherDeployment = 20021, "store_of_other_deployment", "this login reaches neither the store's device nor its messages: use another store, or the option `adopt` if the store does belong here";
+    RoomInUse = 20022, "room_in_use", "the user can still read this encrypted room";
+    RoomsOutstanding = 20023, "rooms_outstanding", "a shard is down: the device notifies its rooms when it is back";
     IdentityUnknown = 20040, "identity_unknown", "this device has not seen that identity of the user, or it is the device's own";
 }
 

@@ -10,7 +10,7 @@ use tigerchat_e2ee_core::crypto::Crypto;
 use tigerchat_e2ee_core::{Cause, Command, Event, Failure, Options, Output, Write};
 
 use crate::backend::{Backend, Log, Written};
-use crate::checkers::{Exclusion, Ledger, Verdict, delivery, integrity};
+use crate::checkers::{Exclusion, Ledger, Verdict, custody, delivery, integrity};
 use crate::host::Host;
 use crate::link::{Network, number};
 use crate::pace::Pace;
@@ -236,6 +236,8 @@ impl<S: Suite> Scenario<S> {
 
     /// The host may crash before or after it has stored the writes.
     fn on_output(&mut self, network: &mut dyn Network, at: usize, output: Output) -> Verdict {
+        custody::check_writes(&self.hosts[at], &output.writes)?;
+
         // A device registers only once, in few steps. That record also has the announcements that the device owes.
         let is_registration = |it: &Write| matches!(it, Write::Put { key, .. } if key == "registration");
         let odds = if output.writes.iter().any(is_registration) {
@@ -305,7 +307,13 @@ impl<S: Suite> Scenario<S> {
         let has_revoked = self.hosts.iter().any(|it| it.is_revoked && it.user == self.hosts[at].user);
         let (host, next) = (&mut self.hosts[at], self.ledger.drafts.len());
         match (host.commands.remove(id), outcome) {
-            (Some(Command::Describe), Ok(description)) => {
+            (Some(Command::Describe), Ok(description)) if description["outstanding"] == true => {
+                self.command(at, Command::Ready)
+            }
+            (Some(command @ Command::Revoke(_)), Err(error)) if error.is(Cause::RoomsOutstanding) => {
+                self.command(at, command)
+            }
+            (Some(Command::Describe | Command::Ready), Ok(description)) => {
                 delivery::check_ready(host)?;
                 (host.is_ready, host.reads_from) = (self.phase <= Phase::Healing, next);
                 self.recovery_keys.insert(

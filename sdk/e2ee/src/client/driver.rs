@@ -51,13 +51,15 @@ impl Driver {
     fn serve(&mut self) -> Result<()> {
         let (mut state, mut waiting, mut wake_at, mut ids) =
             (self.client.state(), BTreeMap::new(), 0_u64, Mls::default());
+        let initial = state.borrow_and_update().clone();
+        self.report_state(initial);
+
         loop {
             let first = self.requests.1.recv_timeout(Duration::from_millis(wake_at.saturating_sub(now())));
             for request in Vec::from_iter(first.into_iter().chain(self.requests.1.try_iter())) {
-                if state.has_changed().unwrap_or(false)
-                    && matches!(*state.borrow_and_update(), State::Connected(_))
-                {
-                    self.device.handle(now(), Input::Connected);
+                if state.has_changed().unwrap_or(false) {
+                    let current = state.borrow_and_update().clone();
+                    self.report_state(current);
                 }
                 match request {
                     Request::Input(input) => self.device.handle(now(), input),
@@ -98,6 +100,17 @@ impl Driver {
         }
     }
 
+    fn report_state(&mut self, state: State) {
+        match state {
+            State::Connected(connected) => {
+                self.device.handle(now(), Input::Connected);
+                self.device.handle(now(), Input::Cluster(connected.cluster));
+            }
+            State::Reconnecting(_) => self.device.handle(now(), Input::Offline),
+            _ => {}
+        }
+    }
+
     fn call(&self, Call { id, method, params }: Call) {
         let (client, requests) = (self.client.clone(), self.requests.0.clone());
         self.runtime.spawn(async move {
@@ -126,6 +139,8 @@ fn failure_of(error: &tigerchat_client::Error) -> Failure {
 async fn watch(client: Client, requests: Sender<Request>) -> Option<()> {
     let (mut state, mut inbox, mut known) =
         (client.state(), client.inbox(), BTreeMap::<String, Membership>::new());
+    // The state may have changed since the device was started.
+    requests.send(Request::Wake).ok()?;
     while !matches!(*state.borrow(), State::Closed(_)) {
         let rooms = inbox.borrow_and_update().clone();
         for room in rooms.keys().chain(known.keys()).filter(|it| rooms.get(*it) != known.get(*it)) {

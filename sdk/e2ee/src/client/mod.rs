@@ -12,7 +12,7 @@ use data_encoding::BASE64;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tigerchat_client::{Client, Commands as _, DirectRoom, Entry, EntryKind, Receipt};
+use tigerchat_client::{Client, Commands as _, DirectRoom, Entry, EntryKind, Receipt, State};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
@@ -47,11 +47,11 @@ impl Drop for Encryption {
 }
 
 impl Encryption {
-    /// Opens the device, and registers it if it is new.
+    /// Opens the device, and registers it if it is new. An existing store also opens without a connection.
     pub async fn open(client: &Client, store: Store, options: Options) -> Result<Self> {
         let (encryption, _) = Self::start(client, store, options).await?;
-        match encryption.ready().await {
-            Ok(()) => Ok(encryption),
+        match encryption.run(Command::Describe).await {
+            Ok(_) => Ok(encryption),
             Err(error) => encryption.close().await.and(Err(error)),
         }
     }
@@ -60,10 +60,19 @@ impl Encryption {
     pub async fn start(
         client: &Client,
         store: Store,
-        options: Options,
+        mut options: Options,
     ) -> Result<(Self, mpsc::UnboundedReceiver<Event>)> {
-        let user = client.connected().await?.user;
-        let device = Device::open(Mls::default(), &user, options, store.records()?)?;
+        let records = store.records()?;
+        let is_closed = matches!(*client.state().borrow(), State::Closed(_));
+        if records.is_empty() || is_closed {
+            client.connected().await?;
+        }
+
+        let login = client.known_login();
+        options.address = options.address.or(login.address);
+        options.tenant = options.tenant.or(login.tenant.map(|it| it.0.into()));
+        let device = Device::open(Mls::default(), &login.user.unwrap_or_default(), options, records)?;
+
         let (requests, (events, received), (ended, end)) =
             (channel(), mpsc::unbounded_channel(), oneshot::channel());
         let encryption =
@@ -74,9 +83,9 @@ impl Encryption {
         Ok((encryption, received))
     }
 
-    /// Waits until what others send is encrypted for this device.
+    /// Waits until what others send is encrypted for this device. [`Self::open`] does not wait for a connection or a shard that is down.
     pub async fn ready(&self) -> Result<()> {
-        self.run(Command::Describe).await.map(drop)
+        self.run(Command::Ready).await.map(drop)
     }
 
     #[must_use]
@@ -168,6 +177,11 @@ impl Encryption {
     /// The messages and edits in the store, oldest first. It needs no connection.
     pub async fn local_history(&self, room: &str, range: RangeInclusive<u64>) -> Result<Vec<Text>> {
         self.ask(|reply| Request::Texts(room.into(), range, reply)).await
+    }
+
+    /// Deletes the hidden texts and the pin of a room that the user cannot read any more.
+    pub async fn forget_room(&self, room: &str) -> Result<()> {
+        self.run(Command::Forget(room.into())).await.map(drop)
     }
 
     /// Answers an [`Event::Approval`].

@@ -48,6 +48,13 @@ impl Store {
         Ok(Self(connection))
     }
 
+    /// Deletes all keys and texts, also those of a locked store. It cannot be undone, and the server does not learn of it.
+    pub fn clear(&mut self) -> Result<()> {
+        let transaction = self.0.transaction()?;
+        transaction.execute_batch("DELETE FROM records; DELETE FROM texts;")?;
+        Ok(transaction.commit()?)
+    }
+
     pub(super) fn records(&self) -> Result<Records> {
         Ok(self
             .0

@@ -100,3 +100,31 @@ async fn the_base_client_manages_devices() {
     client.device_remove("ada", &id).await.unwrap();
     assert_eq!(client.devices(&["ada"]).await.unwrap().users[0].devices, []);
 }
+
+#[tokio::test]
+async fn a_store_refuses_another_deployment_opens_offline_and_is_cleared() {
+    let other = Server::start();
+    let server = Server::start();
+    let url = format!("ws://{}", server.address);
+    let client = connect(&server, "ada").await;
+    let ada = Encryption::open(&client, store(&other, "ada"), Options::default()).await.unwrap();
+    ada.create_room("team", &[]).await.unwrap();
+    ada.publish("team", "precious").await.unwrap();
+    ada.close().await.unwrap();
+
+    let file = || std::fs::read(other.folder.path().join("ada")).unwrap();
+    let before = file();
+    let stranger = connect(&other, "ada").await;
+    let refused = Encryption::open(&stranger, store(&other, "ada"), Options::default()).await;
+    assert!(matches!(refused, Err(Error::Refused(it)) if it.is(Cause::StoreOfOtherDeployment)));
+    assert!(file() == before);
+
+    let no_token = || async { Err::<String, _>("there is no network") };
+    let offline = Client::builder([url]).token_source(no_token).start().unwrap();
+    let ada = Encryption::open(&offline, store(&other, "ada"), Options::default()).await.unwrap();
+    assert_eq!(ada.local_history("team", 1..=99).await.unwrap().len(), 1);
+    ada.close().await.unwrap();
+
+    store(&other, "ada").clear().unwrap();
+    assert!(!String::from_utf8_lossy(&file()).contains("precious"));
+}

@@ -11,8 +11,9 @@ const REPLIES: &str = include_str!("../golden/replies.json");
 
 #[test]
 fn the_first_store_decrypts_its_next_message_and_imports_the_first_archive() {
-    let (file, replies) =
+    let (file, mut replies) =
         (tempfile::NamedTempFile::new().unwrap(), serde_json::from_str::<Value>(REPLIES).unwrap());
+    replies["whoami"] = serde_json::json!({"user": "bob", "tenant": 1});
     std::fs::write(&file, STORE).unwrap();
     let database = rusqlite::Connection::open(&file).unwrap();
     let mut query = database.prepare("SELECT key, value FROM records").unwrap();
@@ -22,7 +23,7 @@ fn the_first_store_decrypts_its_next_message_and_imports_the_first_archive() {
         (Device::open(Mls::default(), "bob", Options::default(), records).unwrap(), Vec::new());
     device
         .handle(0, Input::Command("id".into(), Command::Import(data_encoding::BASE64.encode(ARCHIVE), None)));
-    for _ in 0..10 {
+    for _ in 0..14 {
         let output = device.poll(0);
         bodies.extend(
             output

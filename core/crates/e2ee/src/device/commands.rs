@@ -32,22 +32,29 @@ impl<C: Crypto> Device<C> {
             return self.cx.done(id, outcome.clone());
         }
         let is_importing = self.awaited.iter().any(|(_, it)| matches!(it, Awaited::Import));
+        let is_cut_off = self.is_cut_off();
         let cx = &mut self.cx;
         match command {
             _ if self.awaited.iter().any(|it| it.0 == id) => {}
             _ if cx.keys.registered == 0 => self.awaited.push((id, Awaited::Turn(command))),
             Command::Import(..) if is_importing => self.awaited.push((id, Awaited::Turn(command))),
+            Command::Describe if is_cut_off => self.describe(id, true),
             // What is sent from then on must be readable here, even if the application exits at once.
-            Command::Describe if self.account.stored.is_new || self.account.stored.is_announcing => {
+            Command::Describe | Command::Ready
+                if self.account.stored.is_new || self.account.stored.is_announcing =>
+            {
                 self.awaited.push((id, Awaited::Announcements(Some(command))));
             }
-            Command::Describe if !cx.is_listed => self.awaited.push((id, Awaited::Turn(command))),
-            Command::Describe => self.describe(id),
             Command::Send(draft) => self.on_command(id, Command::SendWith(draft, SendOptions::default())),
             Command::SendWith(draft, options) => {
                 self.with_room(&draft.room.clone(), |room, cx| room.queue(cx, id, draft, options));
             }
             Command::Cursor(room) => cx.done(id, Ok(self.rooms.get(&room).map_or(0, Room::cursor).into())),
+            Command::Describe | Command::Ready if !cx.is_listed => {
+                self.awaited.push((id, Awaited::Turn(command)));
+            }
+            Command::Describe | Command::Ready => self.describe(id, false),
+            Command::Forget(room) => self.with_room(&room, |room, cx| room.forget(cx, id)),
             Command::Cancel(draft) => {
                 let is_cancelled = self.rooms.values_mut().any(|room| room.cancel(cx, &draft));
                 cx.done_once(id, Ok(is_cancelled.into()));
@@ -88,10 +95,17 @@ impl<C: Crypto> Device<C> {
         }
     }
 
-    fn describe(&mut self, id: String) {
+    /// Whether the device has done what it can until a connection or a shard is back.
+    fn is_cut_off(&self) -> bool {
+        let is_new = self.account.stored.is_new || self.account.stored.is_announcing;
+        self.is_account_unreachable() || (is_new && self.has_announced_where_possible())
+    }
+
+    fn describe(&mut self, id: String, is_outstanding: bool) {
         let keys = &self.cx.keys;
         let description = json!({
             "device": keys.device,
+            "outstanding": is_outstanding,
             "recovery_key": to_code(RECOVERY_KEY, &keys.user, &keys.secret),
             "pending": Vec::from_iter(self.rooms.values().flat_map(Room::pending)),
             "rooms": Vec::from_iter(self.rooms.iter().filter(|(_, room)| room.is_pinned()).map(|(name, _)| name)),
@@ -183,6 +197,12 @@ impl<C: Crypto> Device<C> {
                 Awaited::Turn(command) => self.resume(id, command),
                 Awaited::Announcements(Some(command)) if is_announced() => self.resume(id, command),
                 Awaited::Announcements(None) if is_announced() => self.cx.done(id, Ok(Value::Null)),
+                Awaited::Announcements(Some(Command::Describe)) if self.is_cut_off() => {
+                    self.describe(id, true)
+                }
+                Awaited::Announcements(None) if self.has_announced_where_possible() => {
+                    self.cx.done(id, Err(Cause::RoomsOutstanding.into()));
+                }
                 Awaited::Import if !self.rooms.values().any(Room::is_importing) => {
                     let count: u64 = self.rooms.values_mut().map(Room::take_imported).sum();
                     self.cx.emit(Event::Imported);

@@ -2,6 +2,8 @@
 
 mod commands;
 mod listing;
+mod lock;
+mod owner;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,21 +12,23 @@ use serde_json::Value;
 
 use self::commands::Awaited;
 use self::listing::Listing;
+use self::lock::Lock;
+use self::owner::OwnerCheck;
 use crate::HOUR;
 use crate::account::Account;
-use crate::api::{Event, Input, Options, Output, Write};
+use crate::api::{Event, Input, Options, Output};
 use crate::calls::{Calls, Lane};
 use crate::context::{Context, FORMAT, Keys};
 use crate::crypto::Crypto;
-use crate::envelope::hex;
 use crate::failure::{Cause, Failure};
-use crate::identity::device_id;
 use crate::room::Room;
 use crate::storage::{Records, Stored, Table};
 
 /// The host passes it input with [`Self::handle`], and then calls [`Self::poll`]. Only one may use a store at a time.
 pub struct Device<C: Crypto> {
     cx: Context<C>,
+    owner: OwnerCheck,
+    lock: Lock,
     account: Account,
     rooms: BTreeMap<String, Room<C>>,
     /// The rooms that need not be looked at when they change.
@@ -44,17 +48,16 @@ impl<C: Crypto> fmt::Debug for Device<C> {
 }
 
 impl<C: Crypto> Device<C> {
-    /// Takes all records of the store. Without any, it is a new device.
+    /// Takes all records of the store. Without any, it is a new device. An empty `user` stands for the store's.
     pub fn open(mut crypto: C, user: &str, options: Options, mut records: Records) -> Result<Self, Failure> {
         let (is_new, records) = (records.is_empty(), &mut records);
         let mut keys = Stored::<Keys>::load(records, "keys".into());
         if is_new {
-            let seed = crypto.random();
-            let device = hex(&device_id(&crypto.signature_key(&seed)));
-            *keys = Keys { format: FORMAT, user: user.into(), seed, device, ..Keys::default() };
+            *keys = Keys { format: FORMAT, user: user.into(), ..Keys::default() };
+            keys.renew_device(&mut crypto);
         } else if keys.format != FORMAT {
             return Err(Cause::StoreInvalid.into());
-        } else if keys.user != user {
+        } else if keys.user != user && !user.is_empty() {
             return Err(Cause::StoreOfOtherUser.into());
         } else if keys.registered == 0 && options.new_identity {
             // An earlier attempt has failed, for example because the user has too many devices.
@@ -76,8 +79,10 @@ impl<C: Crypto> Device<C> {
             check_at: 0,
         };
         let (account, rooms) = (Account::load(records), Room::load_all(records));
-        Ok(Self {
+        let mut device = Self {
             cx,
+            owner: OwnerCheck::load(records),
+            lock: Lock::load(records),
             account,
             rooms,
             plain: BTreeSet::new(),
@@ -85,7 +90,14 @@ impl<C: Crypto> Device<C> {
             awaited: Vec::new(),
             stopped: None,
             set_back: 0,
-        })
+        };
+
+        if let Some(tenant) = device.cx.options.tenant {
+            device.owner.check_tenant(tenant)?;
+        }
+        device.open_lock()?;
+        device.rooms.values_mut().for_each(Room::on_connected);
+        Ok(device)
     }
 
     #[must_use]
@@ -105,15 +117,22 @@ impl<C: Crypto> Device<C> {
         match (input, self.stopped.clone()) {
             (Input::Command(id, _), Some(error)) => self.cx.done(id, Err(error)),
             (_, Some(_)) => {}
-            (Input::Command(id, command), _) => self.on_command(id, command),
+            (Input::Command(id, command), _) => self.admit_command(id, command),
+            (Input::Offline, _) => self.on_offline(),
+            (Input::Cluster(id), _) => self.owner.cluster = id,
             (Input::Connected, _) => {
                 self.cx.calls.forget(&|lane| !matches!(lane, Lane::Command(_)));
                 (self.cx.cluster, self.cx.is_listed, self.cx.check_at) = Default::default();
                 self.listing = Listing::default();
+                self.owner.on_connected();
                 self.rooms.values_mut().for_each(Room::on_connected);
             }
             (Input::Reply(id, outcome), _) => self.on_reply(id, outcome),
-            (Input::Texts(..), _) => {}
+            (Input::Texts(id, texts), _) => {
+                self.rooms.values_mut().for_each(|room| room.on_tail(&mut self.cx, id, &texts));
+            }
+            // The listing that follows the check has these changes too.
+            (Input::Entry(..) | Input::Changed(..), _) if !self.owner.is_passed() => {}
             (Input::Entry(room, entry), _) => self.with_room(&room, |room, cx| room.on_entry(cx, &entry)),
             (Input::Changed(room, None), _) if self.plain.remove(&room) => {}
             (Input::Changed(room, _), _) if self.plain.contains(&room) => {}
@@ -124,24 +143,39 @@ impl<C: Crypto> Device<C> {
     pub fn poll(&mut self, now: u64) -> Output {
         self.set_time(now);
         self.cx.out.wake_at = self.cx.now + HOUR;
-        if self.stopped.is_none()
-            && self.cx.own().is_some_and(|it| self.cx.revoked.contains_key(&it.subject()))
-        {
-            self.stop(Cause::DeviceRemoved.into());
+        if self.stopped.is_none() {
+            self.poll_parts();
         }
         if self.stopped.is_none() {
-            if self.cx.keys.registered > 0 && !self.cx.cluster.is_empty() {
-                self.rooms.values_mut().for_each(|room| room.poll(&mut self.cx));
-                self.poll_listing();
+            if self.owner.allows_writes() {
+                self.rooms.values_mut().for_each(|room| room.poll_hiding(&mut self.cx));
             }
-            self.account.poll(&mut self.cx);
-            self.poll_commands();
             self.save();
+
             let Context { calls, out, now, .. } = &mut self.cx;
-            out.wake_at = out.wake_at.min(calls.send_due(*now, &mut out.calls));
+            out.wake_at = out.wake_at.min(calls.send_due(*now, self.owner.is_passed(), &mut out.calls));
         }
         self.cx.out.wake_at -= self.set_back;
         std::mem::take(&mut self.cx.out)
+    }
+
+    fn poll_parts(&mut self) {
+        self.poll_owner();
+        if self.is_revoked() {
+            return self.empty_store();
+        } else if self.lock.is_closing() {
+            return self.poll_removal();
+        }
+
+        if self.owner.is_offline() {
+            self.rooms.values_mut().for_each(|room| room.answer_from_store(&mut self.cx));
+        }
+        if self.cx.keys.registered > 0 && !self.cx.cluster.is_empty() {
+            self.rooms.values_mut().for_each(|room| room.poll(&mut self.cx));
+            self.poll_listing();
+        }
+        self.account.poll(&mut self.cx);
+        self.poll_commands();
     }
 
     fn set_time(&mut self, now: u64) {
@@ -150,6 +184,10 @@ impl<C: Crypto> Device<C> {
     }
 
     fn save(&mut self) {
+        if !self.owner.allows_writes() {
+            return;
+        }
+
         self.cx.save();
         self.account.save(&mut self.cx.out.writes);
         self.rooms.retain(|_, room| {
@@ -167,6 +205,7 @@ impl<C: Crypto> Device<C> {
 
     fn on_reply(&mut self, id: u64, outcome: Result<Value, Failure>) {
         if let Some(error) = outcome.as_ref().err().filter(|it| it.temporary) {
+            self.suspect_shards();
             if let Some(Lane::Writing(room)) = self.cx.calls.retry(id, error, self.cx.now) {
                 self.with_room(&room, |room, cx| room.on_delay(cx, error));
             }
@@ -174,9 +213,12 @@ impl<C: Crypto> Device<C> {
         }
         let Some((lane, call)) = self.cx.calls.finish(id) else { return };
         match lane {
-            Lane::Account => {
-                self.account.on_reply(&mut self.cx, &call, outcome).unwrap_or_else(|error| self.stop(error));
-            }
+            Lane::Owner => self.on_owner_reply(&call, outcome),
+            Lane::Account => match self.account.on_reply(&mut self.cx, &call, outcome) {
+                Err(error) if error.is(Cause::DeviceRemoved) => self.on_removed(),
+                Err(error) => self.stop(error),
+                Ok(()) => {}
+            },
             Lane::Listing => self.on_rooms(&call, outcome),
             Lane::Command(id) => self.continue_command(id, &call, outcome),
             Lane::Reading(room) => {
@@ -194,11 +236,6 @@ impl<C: Crypto> Device<C> {
 
     fn stop(&mut self, error: Failure) {
         self.save();
-        // No erasure would reach its texts any more.
-        if error.is(Cause::DeviceRemoved) {
-            self.rooms.values().for_each(|room| room.drop_texts(&mut self.cx, 1));
-            self.cx.out.writes.push(Write::Delete { prefix: String::new() });
-        }
         self.rooms.clear();
         self.stopped = Some(error.clone());
         self.cx.emit(Event::Stopped { error });

@@ -5,7 +5,9 @@
 mod commits;
 mod entries;
 mod groups;
+mod hiding;
 mod import;
+mod leaving;
 mod outbox;
 mod planning;
 mod readers;
@@ -20,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use self::commits::Part;
 use self::groups::Slot;
+use self::hiding::Hiding;
 use self::import::Import;
 use self::outbox::Item;
 use self::planning::Planning;
@@ -61,6 +64,9 @@ struct State {
     /// After a restore, the entries up to this one are read only to compare them with the stored texts.
     #[serde(default)]
     doubted: u64,
+    /// The lowest sequence at which the cluster's id has changed. A later restore may replace any entry after it.
+    #[serde(default)]
+    forked_at: Option<u64>,
     /// The texts before this have been dropped.
     first: u64,
     basis: u64,
@@ -95,6 +101,9 @@ pub(crate) struct Room<C: Crypto> {
     /// Whether each is approved, by its identity key followed by its user.
     readers: Stored<BTreeMap<String, bool>>,
     awaits_approval: bool,
+    hiding: Hiding,
+    /// The commands that wait to learn whether the room may be forgotten.
+    forgetting: Vec<String>,
     reading: Reading,
     planning: Planning,
     writing: Writing,
@@ -116,6 +125,8 @@ impl<C: Crypto> Room<C> {
             handshake: Stored::load(records, key("handshake")),
             readers: Stored::load(records, key("readers")),
             awaits_approval: false,
+            hiding: Hiding::load(records, &prefix),
+            forgetting: Vec::new(),
             reading: Reading::default(),
             planning: Planning::default(),
             writing: Writing::default(),
@@ -143,6 +154,7 @@ impl<C: Crypto> Room<C> {
         self.state.save(writes);
         self.slots.iter_mut().for_each(|it| it.save(writes));
         self.parts.save(writes);
+        self.hiding.save(writes);
         self.outbox.save(writes);
         self.sent_keys.save(writes);
         self.handshake.save(writes);
@@ -150,6 +162,11 @@ impl<C: Crypto> Room<C> {
     }
 
     pub(crate) fn poll(&mut self, cx: &mut Context<C>) {
+        if self.is_hiding() {
+            return;
+        }
+
+        self.age_hidden(cx.now);
         self.limit_update_time(cx.now);
         self.poll_writing(cx);
         self.poll_reading(cx);
@@ -157,6 +174,7 @@ impl<C: Crypto> Room<C> {
 
     pub(crate) fn on_connected(&mut self) {
         self.reading.restart();
+        self.reading.awaits_listing = true;
         (self.planning, self.writing) = Default::default();
     }
 

@@ -7,6 +7,7 @@ use crate::api::{Call, Event, Write};
 use crate::calls::Lane;
 use crate::context::Context;
 use crate::crypto::Crypto;
+use crate::envelope::ERASURE;
 use crate::failure::{Cause, Failure};
 use crate::json::Members as _;
 use crate::{HOUR, SECOND};
@@ -18,12 +19,16 @@ const CLOCK_MARGIN: u64 = HOUR * 1_000_000;
 const PUSH_WAIT: u64 = SECOND / 20;
 /// The entries of a hidden room cause no push.
 const HIDDEN_POLL: u64 = 60 * SECOND;
+/// The unchanged rooms are checked for retention at random times between this long after a connection and an hour.
+const FIRST_CHECK: u64 = 60 * SECOND;
 
 #[derive(Default)]
 pub(super) struct Reading {
     /// `room_info` has been read, and nothing since has given cause to read it again.
     is_described: bool,
     describe_at: u64,
+    /// The listing of the user's rooms may show that the room is unchanged, which saves its description.
+    pub(super) awaits_listing: bool,
     /// The highest sequence and the latest fence that are known to exist.
     head: u64,
     fence: u64,
@@ -35,7 +40,13 @@ pub(super) struct Reading {
 impl Reading {
     pub(super) fn restart(&mut self) {
         self.is_described = false;
+        self.awaits_listing = false;
         self.waiting.iter_mut().for_each(|it| it.1 = None);
+    }
+
+    /// Returns the commands that were waiting.
+    pub(super) fn abandon(&mut self) -> Vec<String> {
+        std::mem::take(self).waiting.into_iter().map(|(id, _)| id).collect()
     }
 }
 
@@ -53,7 +64,42 @@ impl<C: Crypto> Room<C> {
     }
 
     pub(crate) fn is_read(&self) -> bool {
-        self.state.is_out || (self.reading.is_described && self.state.seq >= self.reading.head)
+        let is_at_head = self.reading.is_described && self.state.seq >= self.reading.head;
+        self.state.is_out || (is_at_head && self.are_texts_settled())
+    }
+
+    /// The `history` that finds the last entry that was read.
+    pub(crate) fn cursor_query(&self) -> Option<Value> {
+        let has_cursor = self.state.time > 0 && !self.state.is_out;
+        has_cursor.then(|| json!({"room": self.name, "since_time": self.state.time.to_string(), "limit": 1}))
+    }
+
+    /// Takes the room's item of `rooms`.
+    pub(crate) fn on_listed(&mut self, cx: &mut Context<C>, item: &Value) {
+        if std::mem::take(&mut self.reading.awaits_listing) && self.is_unchanged(cx, item) {
+            self.reading.is_described = true;
+            self.reading.describe_at = cx.within(HOUR - FIRST_CHECK) + FIRST_CHECK;
+            self.reading.head = self.state.seq;
+            self.reading.fence = self.state.basis;
+        }
+        self.on_changed(cx, Some(item.number("head")));
+    }
+
+    pub(crate) fn end_listing(&mut self) {
+        self.reading.awaits_listing = false;
+    }
+
+    fn is_unchanged(&self, cx: &Context<C>, item: &Value) -> bool {
+        let state = &self.state;
+        // Another room with this name would have a later time.
+        let has_same_head = item.number("head") == state.seq && item.number("time") <= state.time;
+        // A listing does not show retention.
+        let is_expiring = (2..=state.seq).contains(&state.first);
+        has_same_head
+            && state.cluster == cx.cluster
+            && !state.is_out
+            && !is_expiring
+            && item["hidden"] != true
     }
 
     /// Has the room described again. A read that is in flight may be older than the cause.
@@ -72,6 +118,7 @@ impl<C: Crypto> Room<C> {
 
     pub(super) fn expect(&mut self, seq: u64) {
         self.reading.head = self.reading.head.max(seq);
+        self.reading.awaits_listing &= seq == self.state.seq;
     }
 
     pub(crate) fn on_changed(&mut self, cx: &mut Context<C>, head: Option<u64>) {
@@ -86,10 +133,25 @@ impl<C: Crypto> Room<C> {
     pub(crate) fn on_entry(&mut self, cx: &mut Context<C>, entry: &Value) {
         if entry.number("epoch") == self.state.epoch {
             self.expect(entry.number("seq"));
-            // An erasure must not overtake the page that an import is compared with.
-            if self.is_located(cx) && !self.is_importing() {
-                self.process(cx, entry);
+            // An erasure must not overtake the page that imported or hidden texts are compared with.
+            if self.is_located(cx) && !self.is_importing() && self.are_texts_settled() {
+                self.read_entry(cx, entry);
             }
+        }
+    }
+
+    fn read_entry(&mut self, cx: &mut Context<C>, entry: &Value) {
+        self.process(cx, entry);
+        if entry["kind"] == ERASURE {
+            self.erase_hidden_edits(entry["body"].number("erased"));
+        }
+    }
+
+    /// Ends the commands that wait for entries which the store already has.
+    pub(crate) fn answer_from_store(&mut self, cx: &mut Context<C>) {
+        let cursor = self.state.seq;
+        for (id, _) in self.reading.waiting.extract_if(.., |(_, seq)| seq.is_some_and(|it| it <= cursor)) {
+            cx.done(id, Ok(json!({"seq": cursor})));
         }
     }
 
@@ -106,26 +168,29 @@ impl<C: Crypto> Room<C> {
         self.reading.waiting.push((id, seq));
     }
 
-    pub(super) fn poll_reading(&mut self, cx: &mut Context<C>) {
-        if self.state.is_out {
+    pub(crate) fn poll_reading(&mut self, cx: &mut Context<C>) {
+        if self.state.is_out || self.is_hiding() {
             return;
         }
-        if self.is_located(cx) {
-            for (id, _) in
-                self.reading.waiting.extract_if(.., |(_, seq)| seq.is_some_and(|it| it <= self.state.seq))
-            {
-                cx.done(id, Ok(json!({"seq": self.state.seq})));
-            }
+        if self.is_caught_up(cx) {
+            self.end_review();
         }
+        if self.is_located(cx) && self.are_texts_settled() {
+            self.answer_from_store(cx);
+        }
+
         // No entry announces retention.
         let is_old = cx.is_due(self.reading.describe_at);
         let is_urgent = !self.reading.waiting.is_empty() || !self.outbox.is_empty();
-        if (self.is_caught_up(cx) && !is_old && !self.is_importing())
-            || (!is_urgent && (cx.calls.is_busy() || !cx.is_due(self.reading.due)))
+        if (self.is_caught_up(cx) && !is_old && !self.is_importing() && self.are_texts_settled())
+            || (!is_urgent
+                && (self.reading.awaits_listing || cx.calls.is_busy() || !cx.is_due(self.reading.due)))
             || cx.calls.count(&self.reading_lane()) > 0
         {
             return;
         }
+
+        self.reading.awaits_listing = false;
         let mut params = json!({"room": self.name, "epoch": self.state.epoch, "limit": PAGE});
         if is_old || !self.reading.is_described {
             (self.reading.is_described, self.reading.head) = (false, 0);
@@ -133,8 +198,8 @@ impl<C: Crypto> Room<C> {
         } else if !self.is_located(cx) {
             (params["since_time"], params["limit"]) = (self.state.time.to_string().into(), 1.into());
         } else {
-            params["from"] =
-                self.next_import().filter(|_| self.is_caught_up(cx)).unwrap_or(self.state.seq + 1).into();
+            let earlier = self.next_review().or(self.next_import());
+            params["from"] = earlier.filter(|_| self.is_caught_up(cx)).unwrap_or(self.state.seq + 1).into();
         }
         cx.calls.read(self.reading_lane(), "history", params);
     }
@@ -162,7 +227,8 @@ impl<C: Crypto> Room<C> {
             // The expected entry was of an earlier room, or was lost in a restore.
             self.refresh(cx);
         } else {
-            reply.list("messages").iter().for_each(|entry| self.process(cx, entry));
+            reply.list("messages").iter().for_each(|entry| self.read_entry(cx, entry));
+            self.review(cx, reply.list("messages"));
             self.compare_import(cx, reply.list("messages"));
         }
         self.expire(cx, reply.number("first"));
@@ -170,9 +236,10 @@ impl<C: Crypto> Room<C> {
 
     fn on_description(&mut self, cx: &mut Context<C>, info: &Value) {
         let (epoch, head) = (info.number("epoch"), info.number("head"));
+        self.end_forgetting(cx, &Err(Cause::RoomInUse.into()));
         if epoch != self.state.epoch {
             if self.is_pinned() {
-                self.drop_texts(cx, 1);
+                self.withdraw_texts(cx, epoch > self.state.epoch);
                 self.fail_drafts(cx, &Cause::RoomDeleted.into(), &|it| it.epoch != 0);
             }
             self.forget_group(cx);
@@ -206,6 +273,7 @@ impl<C: Crypto> Room<C> {
         let next = if entry.is_null() { page.number("head") + 1 } else { entry.number("seq") };
         let (first, last) = (page.number("first"), next.saturating_sub(1));
         let is_intact = (next, entry.number("time")) == (self.state.seq, self.state.time);
+        self.begin_review();
         if std::mem::replace(&mut self.state.cluster, cx.cluster.clone()).is_empty() {
             if next > 1 {
                 self.state.standing = Standing::Outside;
@@ -215,17 +283,19 @@ impl<C: Crypto> Room<C> {
             return self.skip_to(cx, last);
         }
         self.state.first = self.state.first.min(first);
+        let forked_at = self.state.forked_at.unwrap_or(u64::MAX).min(self.state.seq).min(next);
+        self.state.forked_at = Some(forked_at);
         if !is_intact {
             self.miss_commit(cx, None);
             self.forget_group(cx);
-            self.drop_texts(cx, next);
             // Otherwise the cursor's entry may merely have expired.
             if next <= self.state.seq || next > first {
                 self.discard_ciphertext(cx);
             }
             self.skip_to(cx, last);
             // The new cluster's first entries may be dated before the lost ones, until its clocks are synchronized.
-            let from = next.saturating_sub(PAGE.into()).max(first);
+            let from = next.saturating_sub(PAGE.into()).min(forked_at + 1).max(first);
+            self.hide_texts(from);
             (self.state.seq, self.state.doubted) = (from.saturating_sub(1), last);
         }
     }
@@ -244,26 +314,11 @@ impl<C: Crypto> Room<C> {
             cx.out.writes.push(Write::Drop { room: self.name.clone(), from: 1, to: first - 1 });
         }
         self.expire_import(first);
+        self.expire_hidden(first);
     }
 
-    fn forget_group(&mut self, cx: &mut Context<C>) {
+    pub(super) fn forget_group(&mut self, cx: &mut Context<C>) {
         self.pass_fence(cx, 0);
         self.slots.iter_mut().for_each(|it| it.set(None));
-    }
-
-    /// The texts go, because no erasure would reach them. The group stays, because the user may return before it changes.
-    fn leave(&mut self, cx: &mut Context<C>, error: &Failure) {
-        if ["not_member", "banned", "room_unknown", "room_deleted", "not_encrypted"].contains(&&*error.name)
-            && self.is_pinned()
-        {
-            self.drop_texts(cx, 1);
-        }
-        (self.state.is_out, self.state.revocations) = (true, Vec::new());
-        std::mem::take(&mut self.reading)
-            .waiting
-            .into_iter()
-            .for_each(|(id, _)| cx.done(id, Err(error.clone())));
-        self.expire_import(u64::MAX);
-        self.give_up(cx, error);
     }
 }

@@ -1,6 +1,7 @@
 //! What the checkers remember, and when each runs.
 
 mod agreement;
+pub(crate) mod custody;
 pub(crate) mod delivery;
 mod exclusion;
 mod fences;
@@ -151,6 +152,7 @@ impl Ledger {
         (seen, current): (&Log, &Log),
     ) -> Verdict<u64> {
         fences::check(seen)?;
+        hosts.iter().filter(|it| it.is_live()).try_for_each(|host| custody::check_hidden(host, current))?;
         self.check_committed_keys(suite, seen)?;
         self.check_exclusions(&mut suite.crypto(), seen)?;
         hosts
