@@ -33,6 +33,7 @@ export class Encryption {
   readonly #port: Port;
   readonly #store: Store;
   readonly #texts: Texts;
+  #isOutstanding: boolean;
   #failed?: readonly FailedEntry[];
 
   constructor(client: Client, port: Port, store: Store, description: Description) {
@@ -43,6 +44,21 @@ export class Encryption {
     this.#store = store;
     this.#texts = new Texts(port, store);
     this.on("failed_changed", () => (this.#failed = undefined));
+
+    this.#isOutstanding = description.outstanding;
+    // The event `closed` reports a failure.
+    if (description.outstanding) this.ready().catch(() => {});
+  }
+
+  /** Whether the device was opened offline or while a shard was down, and is not `ready` yet. */
+  get outstanding(): boolean {
+    return this.#isOutstanding;
+  }
+
+  /** Resolves when the server has confirmed this device and all rooms know of it, however long that takes. */
+  async ready(): Promise<void> {
+    await this.#port.run("ready");
+    this.#isOutstanding = false;
   }
 
   /** The refused messages and edits of all encrypted rooms, oldest first. It is the same array until they change. */
@@ -63,6 +79,11 @@ export class Encryption {
   /** Whether this device has ever known a room of this name as encrypted. */
   isEncrypted(room: string): boolean {
     return this.#port.pinned.has(room);
+  }
+
+  /** Deletes the hidden texts of a room that the user cannot read any more, and makes `isEncrypted` false for its name. */
+  async forgetRoom(room: string): Promise<void> {
+    await this.#port.run({ forget: room });
   }
 
   async createRoom(room: string, settings: Omit<NewRoom, "kind" | "regions" | "encrypted"> = {}): Promise<Result<"room_create">> {

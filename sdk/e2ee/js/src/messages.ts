@@ -23,6 +23,8 @@ export interface Reader {
 
 export type Command =
   | "describe"
+  | "ready"
+  | { forget: string }
   | { send: Draft }
   | { cancel: string }
   | { sync: [room: string, until: [seq: number, time: U64] | null] }
@@ -69,6 +71,7 @@ interface Events extends Notices {
   waiting: { id: string; error: WireError };
   link_code: { code: string };
   pinned: { room: string };
+  unpinned: { room: string };
   approval: { room: string; readers: Reader[] };
   stopped: { error: WireError };
   imported: object;

@@ -10,6 +10,10 @@ export interface EncryptionOptions {
   onLinkCode?: (code: string) => void;
   /** Removes the user's other devices. Peers see a changed identity. */
   newIdentity?: boolean;
+  /** Starts a new device in the locked store of a removed one, with the identity that the store has kept. */
+  unlock?: boolean;
+  /** Accepts a server that has nothing of the store, such as an old backup that was restored at a new address. */
+  adopt?: boolean;
   /** Is asked before anything is encrypted for a room's new readers. Unless it gives `true`, the waiting messages fail. */
   approve?: Approve;
   /** Closes it, also while it waits to be linked. */
@@ -24,6 +28,8 @@ export function deviceOptions(options: EncryptionOptions): object {
     recovery_key: options.recoveryKey,
     link: Boolean(options.onLinkCode),
     new_identity: options.newIdentity,
+    unlock: options.unlock,
+    adopt: options.adopt,
     approval: Boolean(options.approve),
   };
 }

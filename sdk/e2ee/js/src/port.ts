@@ -18,6 +18,7 @@ export type Approve = (room: string, readers: Reader[]) => boolean | Promise<boo
 export interface Description {
   device: string;
   recovery_key: string;
+  outstanding: boolean;
   pending: { id: string; draft: Draft }[];
   rooms: string[];
 }
@@ -166,6 +167,7 @@ export class Port {
     if (event.type === "discarded" && this.failed.delete(event.id)) notify(this.#listeners, { type: "failed_changed" });
     if (event.type === "queued") this.pending.set(event.id, event.draft);
     if (event.type === "pinned") this.pinned.add(event.room);
+    if (event.type === "unpinned") this.pinned.delete(event.room);
     if (event.type === "done") this.#onDone(event.id, event.outcome);
     if (event.type === "approval" && this.#host) void this.#ask(event.room, event.readers);
     if (event.type === "stopped") void this.close(toError(event.error));

@@ -47,7 +47,7 @@ export abstract class DecryptedView<Value> {
   }
 
   protected onEvent({ type }: PortEvent): void {
-    if (type === "imported" || type === "closed") void this.update();
+    if (type === "imported" || type === "unpinned" || type === "closed") void this.update();
   }
 
   protected changed(): void {
