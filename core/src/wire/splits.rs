@@ -64,7 +64,7 @@ pub(crate) fn listed_tenant(query: &[u8]) -> Option<TenantId> {
             | Package { tenant, .. }
             | Repair { tenant, .. },
         ) => Some(tenant),
-        Ok(Profiles { ids, .. } | Devices { ids }) => {
+        Ok(Profiles { ids, .. } | Devices { ids, .. }) => {
             ids.first_chunk().map(|tenant| TenantId(u32::from_be_bytes(*tenant)))
         }
         _ => ChangesQuery::decode(query).ok().map(|query| query.tenant),
