@@ -14,7 +14,7 @@ use tigerchat_e2ee_core::Records;
 use tigerchat_e2ee_core::crypto::{Committed, Group, Key, Leaf, Proposals, Rejection, Signed};
 
 use super::provider::{Provider, Seed, parse};
-use super::{read_package, unbounded};
+use super::{PADDING, config, read_package, unbounded};
 
 /// The name of the record with the group's id. No other has a dot.
 const ID: &str = ".id";
@@ -158,6 +158,11 @@ impl Group for Epoch {
 
     fn encrypt(&mut self, seed: &Key, binding: &[u8], plain: &[u8]) -> Option<Vec<u8>> {
         let provider = Provider::default();
+        // It is set here, and not at the creation, so that the groups of older stores pad too.
+        if self.group.configuration().padding_size() != PADDING {
+            self.group.set_configuration(provider.storage(), &config()).ok()?;
+        }
+
         self.group.set_aad(binding.into());
         let message = self.group.create_message(&provider, &Seed(seed), plain).ok()?.to_bytes().ok()?;
         self.keep(provider);

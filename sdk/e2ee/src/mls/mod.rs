@@ -22,6 +22,9 @@ use tigerchat_e2ee_core::crypto::{self, Crypto, Key, Leaf, Signed};
 use self::group::Epoch;
 use self::provider::{Provider, SUITE, Seed, parse};
 
+/// The encrypted content of a message is a multiple of this many bytes.
+const PADDING: usize = 256;
+
 /// The cryptography for a [`Device`](crate::Device). It uses the system's randomness.
 #[derive(Default)]
 pub struct Mls(RustCrypto);
@@ -43,6 +46,15 @@ fn capabilities() -> Capabilities {
 /// The log has each sender's messages in order, so no key of a skipped one is kept.
 fn ratchet() -> SenderRatchetConfiguration {
     SenderRatchetConfiguration::new(0, 1_000)
+}
+
+fn config() -> MlsGroupJoinConfig {
+    MlsGroupJoinConfig::builder()
+        .wire_format_policy(PURE_PLAINTEXT_WIRE_FORMAT_POLICY)
+        .sender_ratchet_configuration(ratchet())
+        .use_ratchet_tree_extension(true)
+        .padding_size(PADDING)
+        .build()
 }
 
 fn read_package(crypto: &RustCrypto, bytes: &[u8]) -> Option<KeyPackage> {
@@ -163,12 +175,7 @@ impl Crypto for Mls {
 
     fn join_group(&mut self, welcome: &[u8], private: &str) -> Option<Signed<Epoch>> {
         let provider = Provider::with(&serde_json::from_str(private).ok()?)?;
-        let config = MlsGroupJoinConfig::builder()
-            .wire_format_policy(PURE_PLAINTEXT_WIRE_FORMAT_POLICY)
-            .sender_ratchet_configuration(ratchet())
-            .use_ratchet_tree_extension(true)
-            .build();
-        let staged = StagedWelcome::build_from_welcome(&provider, &config, parse::<Welcome>(welcome)?)
+        let staged = StagedWelcome::build_from_welcome(&provider, &config(), parse::<Welcome>(welcome)?)
             .ok()?
             .skip_lifetime_validation()
             .build()

@@ -48,6 +48,15 @@ fn a_message_or_a_commit_with_any_byte_changed_is_rejected() {
 }
 
 #[test]
+fn the_size_of_a_message_grows_in_steps() {
+    let [ada, bob] = pair();
+    for (mut group, seed) in [(ada, ADA), (bob, BOB)] {
+        let sizes = [2, 3, 170, 180].map(|size| group.encrypt(seed, b"", &vec![b'x'; size]).unwrap().len());
+        assert_eq!(sizes.map(|it| it - sizes[0]), [0, 0, 0, 256]);
+    }
+}
+
+#[test]
 fn a_group_with_a_damaged_record_is_not_loaded() {
     let records = pair()[0].take_changes();
     for name in records.keys() {
