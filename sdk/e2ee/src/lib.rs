@@ -6,10 +6,10 @@ mod client;
 mod mls;
 
 pub use tigerchat_e2ee_core::{
-    BODY_MAX, Call, Cause, Command, Device, Draft, Event, Failure, Input, Options, Output, Reader, Records,
-    SendOptions, Text, Unreadable, Write,
+    Authorship, BODY_MAX, Call, Cause, Command, Device, Draft, Event, Failure, Identity, Input, Options,
+    Output, Reader, Records, SendOptions, Text, Trust, Unreadable, Write,
 };
 
 #[cfg(feature = "client")]
-pub use self::client::{DeviceInfo, Encryption, Error, Result, Store};
+pub use self::client::{Decrypted, DeviceInfo, Encryption, Error, Result, Store};
 pub use self::mls::Mls;

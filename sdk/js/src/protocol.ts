@@ -9,6 +9,16 @@ export type Json = null | boolean | number | string | Json[] | { [member: string
 
 /** Why a device cannot read an entry of an encrypted room. */
 export type Unreadable = "before_join" | "missed_keys" | "invalid";
+
+/** The proof of a decrypted message's author. Only `tigerchat-e2ee` sets it. */
+export interface Authorship {
+  /** The author's identity key that has signed it. */
+  identity?: string;
+  /** Whether this device has approved `identity`. If not, someone else may have written the message. */
+  approved?: boolean;
+  /** The user whose device has supplied the text without the author's signature. */
+  forwarded_by?: string;
+}
 export type RoomKind = "open" | "private" | "direct";
 export type Role = "banned" | "reader" | "member" | "moderator" | "owner";
 
@@ -38,7 +48,7 @@ export interface Origin {
 }
 
 /** An entry of a room: a message, or a change. */
-export interface RoomEvent extends Op {
+export interface RoomEvent extends Op, Authorship {
   seq: U64;
   epoch: U64;
   index: number;

@@ -5,6 +5,7 @@ import type {
 import type { DownloadOptions, UploadOptions } from "tigerchat/attachments";
 import { exportTexts, importTexts } from "./archives.js";
 import { closed } from "./errors.js";
+import { type Identity, verify } from "./authors.js";
 import { toFailedEntry } from "./failures.js";
 import { downloadEncrypted, uploadEncrypted } from "./files.js";
 import { storeFailed } from "./host.js";
@@ -12,7 +13,7 @@ import type { EncryptionEvents } from "./messages.js";
 import type { Description, Port } from "./port.js";
 import type { Store, Text } from "./stores/store.js";
 import { decryptedSubscription } from "./subscription.js";
-import { Texts, toDraft } from "./texts.js";
+import { isRequested, Texts, toDraft } from "./texts.js";
 import { EncryptedInbox } from "./views/inbox.js";
 import { EncryptedTimeline } from "./views/timeline.js";
 
@@ -161,13 +162,13 @@ export class Encryption {
   /** Like `client.history`, with decrypted bodies. */
   async history(room: string, options?: HistoryOptions): Promise<HistoryPage> {
     const page = await this.#client.history(room, options);
-    return { ...page, messages: await this.#texts.decrypt(room, page.messages) };
+    return { ...page, messages: await this.#texts.decrypt(room, page.messages.filter((entry) => isRequested(entry, options))) };
   }
 
   /** The messages and edits in the store, oldest first. It needs no connection. */
   async localHistory(room: string, { from = 1, to = Number.MAX_SAFE_INTEGER }: { from?: U64Like; to?: U64Like } = {}): Promise<Text[]> {
     this.#port.signal.throwIfAborted();
-    return this.#store.texts(room, Number(from), Number(to)).catch(storeFailed);
+    return verify(this.#port, await this.#store.texts(room, Number(from), Number(to)).catch(storeFailed));
   }
 
   /** Like `client.subscribe`, with decrypted bodies and without handshakes. It always receives reactions as entries. */
@@ -186,6 +187,26 @@ export class Encryption {
 
   async devices(user: string = this.#client.user!): Promise<Device[]> {
     return (await this.#port.run<{ devices: Device[] }>({ devices: user })).devices;
+  }
+
+  /** The identities that this device has seen of a user, oldest first. */
+  identities(user: string = this.#client.user!): Promise<Identity[]> {
+    return this.#port.run({ identities: user });
+  }
+
+  /** The identities of all users that wait for `confirmIdentity` or `rejectIdentity`. */
+  pendingIdentities(): Promise<Identity[]> {
+    return this.#port.run({ identities: null });
+  }
+
+  /** Approves an identity and its messages. It replaces the user's earlier identities. */
+  async confirmIdentity(user: string, identity: string): Promise<void> {
+    await this.#port.run({ decide: { user, identity, is_confirmed: true } });
+  }
+
+  /** None of the identity's messages is approved, and sending fails in rooms where it would read. */
+  async rejectIdentity(user: string, identity: string): Promise<void> {
+    await this.#port.run({ decide: { user, identity, is_confirmed: false } });
   }
 
   /** Sixty digits that are the same on both users' devices unless someone stands between them. `null` if the user has never had a device. */

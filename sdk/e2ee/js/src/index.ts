@@ -1,3 +1,4 @@
+export type { Identity, Trust } from "./authors.js";
 export type { Device, Encryption } from "./encryption.js";
 export { EncryptionError } from "./errors.js";
 export type { EncryptionEvents, Reader } from "./messages.js";

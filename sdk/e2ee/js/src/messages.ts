@@ -29,6 +29,9 @@ export type Command =
   | { cancel: string }
   | { sync: [room: string, until: [seq: number, time: U64] | null] }
   | { approve: [room: string, readers: Reader[], isApproved: boolean] }
+  | { identities: string | null }
+  | { decide: { user: string; identity: string; is_confirmed: boolean } }
+  | { verify: Pick<Text, "author" | "identity" | "approved">[] }
   | { devices: string }
   | { link: string }
   | { revoke: string }
@@ -48,6 +51,8 @@ interface Notices {
   reader: { room: string; reader: Reader };
   /** The user's safety number has changed. */
   identity_changed: { user: string };
+  /** One of the user's identities has become pending, or the application has decided about one. */
+  trust_changed: { user: string };
   /** A member has no usable device, and cannot read what is sent now. */
   unreachable: { room: string; user: string };
   /** A member has sent an invalid handshake. */

@@ -1,14 +1,17 @@
 // The step from the server's entries to the store's texts, and from bodies to drafts.
 //
 // Invariant: a body comes only from the store, and only for the entry, author and parent that it was decrypted for.
-import { ClientError, type Json, Kind, type Message, type RoomEvent, type SendOptions, type U64Like, type Unreadable } from "tigerchat";
+import {
+  type Authorship, ClientError, type HistoryOptions, type Json, Kind, type Message, type RoomEvent, type SendOptions, type U64Like, type Unreadable,
+} from "tigerchat";
 import { attachmentsOf, withAttachments } from "tigerchat/attachments";
+import { isMarked, verify } from "./authors.js";
 import { storeFailed } from "./host.js";
 import type { Draft } from "./messages.js";
 import type { Port } from "./port.js";
-import type { Store } from "./stores/store.js";
+import type { Store, Text } from "./stores/store.js";
 
-export interface Content {
+export interface Content extends Authorship {
   body: Json | undefined;
   unreadable?: Unreadable;
 }
@@ -29,6 +32,50 @@ export function toDraft(room: string, body: unknown, { parent = 0, mentions, men
   return { room, body: json, parent: Number(parent), mentions, ...(attachments.length > 0 && { attachments: [...attachments, ...previews].map(({ id }) => id) }) };
 }
 
+/** Whether an entry is what was asked for. An application would show any other as a message, or under the wrong parent. */
+export function isRequested({ kind, parent }: RoomEvent, { current, thread }: HistoryOptions = {}): boolean {
+  return kind === Kind.message ? !Number(thread) || Number(parent) === Number(thread) : !current;
+}
+
+/** Returns the text if it is readable, and has the author and the place that the server states. */
+function placed(text: Text | undefined, { kind, seq, author, parent = "0" }: Place): Text | Unreadable {
+  if (!text) return "before_join";
+
+  const fits = text.author === author && text.message === Number(kind === Kind.edit ? parent : seq) && text.parent === Number(parent);
+  if (!fits) return "invalid";
+  return text.body === null ? (text.unreadable ?? "invalid") : text;
+}
+
+/** An edited message has the body of its edit, and the weaker proof of its original and its edit. */
+function currentText(place: Place, texts: Map<number, Text>): Text | Unreadable {
+  const { seq, time } = place.edited ?? place;
+  const latest = texts.get(Number(seq));
+  if (latest?.time !== time) return "before_join";
+  if (!place.edited) return placed(latest, place);
+
+  const edit = placed(latest, { ...place, kind: Kind.edit, parent: place.seq });
+  if (typeof edit === "string") return edit;
+
+  // An edit's signature does not cover the parent of its message, so only the original proves that.
+  const original = placed(texts.get(Number(place.seq)), place);
+  if (typeof original === "string") return original === "invalid" || place.parent !== undefined ? original : edit;
+  return isMarked(original) && !isMarked(edit) ? { ...original, body: edit.body } : edit;
+}
+
+function toContent(text: Text | Unreadable): Content {
+  if (typeof text === "string") return { body: undefined, unreadable: text };
+
+  const { body, identity, approved, forwarded_by } = text;
+  return { body: JSON.parse(body!) as Json, approved, ...(identity && { identity }), ...(forwarded_by && { forwarded_by }) };
+}
+
+/** Removes the fields that only this layer may set, in case the server has sent them. */
+function withoutProof<Entry extends RoomEvent>(entry: Entry): Entry {
+  const copy = { ...entry };
+  for (const field of ["identity", "approved", "forwarded_by", "unreadable"] as const) delete copy[field];
+  return copy;
+}
+
 export class Texts {
   readonly #port: Port;
   readonly #store: Store;
@@ -42,23 +89,21 @@ export class Texts {
   async read(room: string, places: readonly Place[]): Promise<Content[]> {
     const last = places.map((place) => place.edited ?? place).sort((a, b) => Number(a.seq) - Number(b.seq)).at(-1);
     if (last) await this.#port.run({ sync: [room, [Number(last.seq), last.time!]] });
-    return Promise.all(places.map((place) => this.#find(room, place)));
+
+    const wanted = places.flatMap((place) => (place.edited ? [place, place.edited] : place));
+    const stored = await Promise.all(wanted.map(({ seq }) => this.#stored(room, Number(seq))));
+    const texts = new Map((await verify(this.#port, stored.flat())).map((text) => [text.seq, text]));
+    return places.map((place) => (place.erased ? { body: undefined } : toContent(currentText(place, texts))));
   }
 
   /** Replaces the bodies of messages and edits. */
   async decrypt<Entry extends RoomEvent>(room: string, entries: Entry[]): Promise<Entry[]> {
     const contents = await this.read(room, entries);
-    return entries.map((entry, index) => (entry.kind === Kind.message || entry.kind === Kind.edit ? { ...entry, ...contents[index] } : entry));
+    return entries.map(withoutProof).map((entry, index) => (entry.kind === Kind.message || entry.kind === Kind.edit ? { ...entry, ...contents[index] } : entry));
   }
 
-  async #find(room: string, place: Place): Promise<Content> {
-    if (place.erased) return { body: undefined };
+  #stored(room: string, seq: number): Promise<Text[]> {
     this.#port.signal.throwIfAborted();
-    const { seq, time } = place.edited ?? place;
-    const [text] = await this.#store.texts(room, Number(seq), Number(seq)).catch(storeFailed);
-    if (!text || text.time !== time) return { body: undefined, unreadable: "before_join" };
-    const [message, parent] = [place.kind === Kind.edit ? place.parent : place.seq, place.edited ? place.seq : (place.parent ?? 0)];
-    const fits = text.author === place.author && text.message === Number(message) && text.parent === Number(parent);
-    return fits && text.body !== null ? { body: JSON.parse(text.body) as Json } : { body: undefined, unreadable: text.unreadable ?? "invalid" };
+    return this.#store.texts(room, seq, seq).catch(storeFailed);
   }
 }

@@ -1,5 +1,6 @@
 //! A device on a [`Client`] and a [`Store`].
 
+mod authors;
 mod driver;
 mod error;
 mod files;
@@ -12,16 +13,15 @@ use data_encoding::BASE64;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tigerchat_client::{Client, Commands as _, DirectRoom, Entry, EntryKind, Receipt, State};
+use tigerchat_client::{Client, Commands as _, DirectRoom, Receipt, State};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
+pub use self::authors::Decrypted;
 use self::driver::{Driver, Request};
 pub use self::error::{Error, Result};
 pub use self::store::Store;
-use crate::{
-    Cause, Command, Device, Draft, Event, Failure, Mls, Options, Reader, SendOptions, Text, Unreadable,
-};
+use crate::{Cause, Command, Device, Draft, Event, Failure, Mls, Options, Reader, SendOptions, Text};
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
@@ -152,31 +152,9 @@ impl Encryption {
         self.run(Command::Sync(room.into(), None)).await.map(drop)
     }
 
-    /// The body of an entry from the client's history, subscription or inbox. `None` if it is erased, or no message or edit.
-    pub async fn decrypt(&self, room: &str, entry: &Entry) -> Result<Option<Result<Value, Unreadable>>> {
-        let parent = entry.parent.unwrap_or(0);
-        let (seq, time, message, parent) = match (entry.kind, &entry.edited) {
-            _ if entry.body.is_none() => return Ok(None),
-            (EntryKind::Message, Some(edit)) => (edit.seq, edit.time, entry.seq, entry.seq),
-            (EntryKind::Message, None) => (entry.seq, entry.time, entry.seq, parent),
-            (EntryKind::Edit, _) => (entry.seq, entry.time, parent, parent),
-            _ => return Ok(None),
-        };
-        self.run(Command::Sync(room.into(), Some((seq, time.to_string())))).await?;
-        Ok(Some(
-            match self.local_history(room, seq..=seq).await?.pop().filter(|it| it.time == time.to_string()) {
-                Some(it) if (&it.author, it.message, it.parent) != (&entry.author, message, parent) => {
-                    Err(Unreadable::Invalid)
-                }
-                Some(Text { body: Some(body), .. }) => Ok(serde_json::from_str(&body)?),
-                text => Err(text.and_then(|it| it.unreadable).unwrap_or(Unreadable::BeforeJoin)),
-            },
-        ))
-    }
-
     /// The messages and edits in the store, oldest first. It needs no connection.
     pub async fn local_history(&self, room: &str, range: RangeInclusive<u64>) -> Result<Vec<Text>> {
-        self.ask(|reply| Request::Texts(room.into(), range, reply)).await
+        self.verify(self.ask(|reply| Request::Texts(room.into(), range, reply)).await?).await
     }
 
     /// Deletes the hidden texts and the pin of a room that the user cannot read any more.

@@ -1,7 +1,7 @@
 // A timeline's message, and how entries change it.
 import { emojiKey } from "../emoji.js";
 import type { TigerChatError } from "../errors.js";
-import { type Json, Kind, type MessageTotals, type Origin, type RoomEvent, type U64, type Unreadable } from "../protocol.js";
+import { type Authorship, type Json, Kind, type MessageTotals, type Origin, type RoomEvent, type U64, type Unreadable } from "../protocol.js";
 
 export interface Reaction {
   emoji: string;
@@ -26,7 +26,7 @@ export interface Selection {
 }
 
 /** A change replaces the object, so an unchanged message keeps its identity. */
-export interface Message {
+export interface Message extends Authorship {
   /** Unique in its timeline. It stays when a pending message is committed. */
   id: string;
   status: "pending" | "sent" | "failed";

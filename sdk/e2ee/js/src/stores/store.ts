@@ -12,6 +12,12 @@ export interface Text {
   /** JSON, unless it is unreadable. */
   body: string | null;
   unreadable: Unreadable | null;
+  /** The author's identity key that has signed it, unless it is unreadable or forwarded, or the first release stored it. */
+  identity?: string | null;
+  /** Whether `identity` is approved. A store has the value at the text's arrival, and `localHistory` the present value. */
+  approved?: boolean;
+  /** The user whose device has supplied it without the author's signature. */
+  forwarded_by?: string | null;
 }
 
 export type Write =

@@ -3,6 +3,11 @@ import type { TigerChatError, View, ViewStatus } from "tigerchat";
 import { notify } from "../errors.js";
 import type { Port, PortEvent } from "../port.js";
 
+/** Whether messages that are already shown must be read from the store again. */
+export function changesTexts(type: PortEvent["type"]): boolean {
+  return type === "imported" || type === "trust_changed";
+}
+
 export abstract class DecryptedView<Value> {
   protected readonly port: Port;
   readonly #source: View<Value>;
@@ -47,7 +52,7 @@ export abstract class DecryptedView<Value> {
   }
 
   protected onEvent({ type }: PortEvent): void {
-    if (type === "imported" || type === "unpinned" || type === "closed") void this.update();
+    if (changesTexts(type) || type === "unpinned" || type === "closed") void this.update();
   }
 
   protected changed(): void {

@@ -1,7 +1,7 @@
-import type { Inbox, InboxRoom, InboxValue } from "tigerchat";
+import { type Inbox, type InboxRoom, type InboxValue, Kind } from "tigerchat";
 import type { Port, PortEvent } from "../port.js";
 import type { Texts } from "../texts.js";
-import { DecryptedView } from "./decrypted.js";
+import { changesTexts, DecryptedView } from "./decrypted.js";
 
 /** A room with a long backlog delays the list by no more than this. */
 const WAIT_MS = 200;
@@ -28,12 +28,13 @@ export class EncryptedInbox extends DecryptedView<InboxValue> {
   }
 
   protected override onEvent(event: PortEvent): void {
-    if (event.type === "imported") this.#shown = new WeakMap();
+    if (changesTexts(event.type)) this.#shown = new WeakMap();
+    if (event.type === "pinned") void this.update();
     super.onEvent(event);
   }
 
   protected async decrypt({ rooms }: InboxValue): Promise<Partial<InboxValue>> {
-    const isEncrypted = (item: InboxRoom): boolean => item.encrypted ?? this.port.pinned.has(item.room);
+    const isEncrypted = (item: InboxRoom): boolean => Boolean(item.encrypted) || this.port.pinned.has(item.room);
     let timer: ReturnType<typeof setTimeout> | undefined;
     const reads = rooms.filter((item) => isEncrypted(item) && !this.#shown.has(item)).map((item) => this.#read(item));
     await Promise.race([Promise.all(reads), new Promise((resolve) => (timer = setTimeout(resolve, WAIT_MS)))]);
@@ -44,7 +45,7 @@ export class EncryptedInbox extends DecryptedView<InboxValue> {
   async #read(item: InboxRoom): Promise<void> {
     this.#shown.set(item, withLast(item));
     // The next listing shows whether the room is gone.
-    const [last] = await this.#texts.decrypt(item.room, item.last ? [item.last] : []).catch(() => []);
+    const [last] = await this.#texts.decrypt(item.room, item.last?.kind === Kind.message ? [item.last] : []).catch(() => []);
     this.#shown.set(item, withLast(item, last));
     void this.update();
   }

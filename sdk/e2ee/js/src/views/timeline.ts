@@ -3,7 +3,7 @@ import { toError } from "../errors.js";
 import type { Draft, Outcome } from "../messages.js";
 import type { Port, PortEvent } from "../port.js";
 import { type Content, type Texts, toDraft } from "../texts.js";
-import { DecryptedView } from "./decrypted.js";
+import { changesTexts, DecryptedView } from "./decrypted.js";
 
 function withText(content: Content): Content & { text: string } {
   const text = typeof content.body === "object" ? (content.body as { text?: Json } | null)?.text : content.body;
@@ -24,6 +24,7 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
   readonly #timeline: Timeline;
   readonly #thread: number | undefined;
   readonly #hasReplies: boolean;
+  readonly #hasNotices: boolean;
   /** The moves to the end that are in flight. */
   #jumps = 0;
   /** The drafts whose entries are not shown yet. */
@@ -39,6 +40,7 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
     this.#texts = texts;
     this.#timeline = timeline;
     this.#hasReplies = options.thread !== undefined || options.replies !== false;
+    this.#hasNotices = options.thread === undefined && options.notices === true;
     this.#thread = options.thread === undefined ? undefined : Number(options.thread);
   }
 
@@ -97,7 +99,7 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
   }
 
   protected override onEvent(event: PortEvent): void {
-    if (event.type === "imported") for (const row of this.#rows.values()) row.source = undefined;
+    if (changesTexts(event.type)) for (const row of this.#rows.values()) row.source = undefined;
     if (event.type === "queued") this.#add(event.id, event.draft);
     if ("id" in event && this.#own.has(event.id)) {
       if (event.type === "discarded") this.#own.delete(event.id);
@@ -109,7 +111,7 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
   }
 
   protected async decrypt({ messages }: TimelineValue): Promise<Partial<TimelineValue>> {
-    const committed = messages.filter(({ status }) => status === "sent");
+    const committed = messages.filter((message) => message.status === "sent" && this.#isRequested(message));
     // A notice is the server's own entry, which is not encrypted.
     for (const source of committed) if (source.notice) this.#rows.set(source.time, { source, message: { ...source, text: "" } });
     const changed = committed.filter((source) => this.#rows.get(source.time)?.source !== source);
@@ -146,6 +148,11 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
     for await (const update of await this.#client.subscribe(this.room, { signal, background: true })) {
       if (update.type === "event") this.port.offer(this.room, update.event);
     }
+  }
+
+  /** The server could put its own text into a page as a notice, or a reply into another thread. */
+  #isRequested({ notice, parent }: Message): boolean {
+    return notice ? this.#hasNotices : this.#thread === undefined || this.#thread === Number(parent);
   }
 
   #showEnd(): void {
