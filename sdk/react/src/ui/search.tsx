@@ -31,8 +31,10 @@ export function SearchBox({ onSelect }: SearchBoxProps): ReactElement {
 }
 
 function Hits({ query, onSelect }: { query: string } & SearchBoxProps): ReactElement {
-  const { texts, lang } = useUi();
-  const { status, error, hits, hasMore, loadMore } = useSearch({ query });
+  const { texts, lang, isEncrypted } = useUi();
+  const { status, error, hits: reported, hasMore, loadMore } = useSearch({ query });
+  // The server cannot read an encrypted room, so it would have written such a hit itself.
+  const hits = reported.filter(({ room }) => !isEncrypted(room));
   const authors = usePeople(hits.map(({ user }) => user));
   const list = useRef<HTMLUListElement>(null);
 

@@ -102,6 +102,8 @@ export const defaultTexts = {
     missed_keys: "This device has missed the keys for this message.",
     invalid: "This message is not validly encrypted.",
   },
+  unapproved: "Signed with a key that you have not confirmed",
+  forwardedBy: (user: string) => `Forwarded by @${user}, without the author's signature`,
   edited: "(edited)",
   saving: "Saving…",
   seenBy: (names: string[], others: number) => `Seen by ${names.join(", ")}${others > 0 ? ` and ${others} more` : ""}`,

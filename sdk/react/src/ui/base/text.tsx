@@ -33,6 +33,17 @@ export function coverOf({ erased, blocked, unreadable }: Content, texts: Texts):
   return blocked ? texts.blocked : unreadable && texts.unreadable[unreadable];
 }
 
+/** The warning that an encrypted message may not be its author's. It gives a user id, because anyone can choose any display name. */
+export function warningOf({ identity, approved, forwarded_by }: Message, texts: Texts): string | undefined {
+  if (forwarded_by) return texts.forwardedBy(forwarded_by);
+  return identity && !approved ? texts.unapproved : undefined;
+}
+
+/** The summary of a message for screen readers, behind its warning. */
+export function labelOf(message: Message, texts: Texts): string {
+  return [warningOf(message, texts), summaryOf(message, texts)].filter(Boolean).join(": ");
+}
+
 /** A body without text or files is shown as JSON. */
 export function textOf({ body }: Content): string {
   const text = typeof body === "string" ? body : (body as { text?: unknown } | null | undefined)?.text;

@@ -2,7 +2,7 @@
 import { type ReactElement, useState } from "react";
 import type { Message } from "tigerchat";
 import { usePeople } from "../base/people.js";
-import { coverOf, summaryOf } from "../base/text.js";
+import { coverOf, labelOf, summaryOf } from "../base/text.js";
 import { useUi } from "../context.js";
 
 const ANNOUNCED_MAX = 5;
@@ -17,7 +17,7 @@ export function Announcer({ messages }: { messages: readonly Message[] }): React
 
   return (
     <div className="tc-unseen tc-announcer" aria-live="polite" aria-relevant="additions">
-      {added.map((message, index) => <p key={message.id}>{`${authors[index]!.name}: ${summaryOf(message, texts)}`}</p>)}
+      {added.map((message, index) => <p key={message.id}>{`${authors[index]!.name}: ${labelOf(message, texts)}`}</p>)}
       {threads.map((message) => <p key={`${message.id} ${message.replies}`}>{texts.newReply(summaryOf(message, texts))}</p>)}
     </div>
   );

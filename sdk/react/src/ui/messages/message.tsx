@@ -5,7 +5,7 @@ import { attachmentsOf } from "tigerchat/attachments";
 import { Icon } from "../base/buttons.js";
 import { classes } from "../base/dom.js";
 import { Avatar, usePeople, usePerson } from "../base/people.js";
-import { coverOf, dateOf, richText, summaryOf, textOf } from "../base/text.js";
+import { coverOf, dateOf, labelOf, richText, summaryOf, textOf, warningOf } from "../base/text.js";
 import { useUi } from "../context.js";
 import { Part } from "../parts.js";
 import { useScope } from "../rooms/scope.js";
@@ -50,7 +50,8 @@ export const MessageRow = memo(function MessageRow(props: MessageProps): ReactEl
   const date = time ? dateOf(time) : undefined;
   const progress = isConnected ? texts.sending : texts.waiting;
   const when = date ? clock.format(date) : progress;
-  const summary = summaryOf(message, texts);
+  const summary = labelOf(message, texts);
+  const warning = warningOf(message, texts);
   const withdraw = (): void => attempt(cancel(id).then((isGone) => isGone || notify(texts.maybeSent)));
 
   return (
@@ -75,6 +76,8 @@ export const MessageRow = memo(function MessageRow(props: MessageProps): ReactEl
         <Content {...props} />
         {seq && !message.erased && <Tools {...props} />}
       </Part>
+      {/* It is outside the part, so that a replacement cannot lose it. */}
+      {warning && <small className="tc-failure tc-warning" dir="auto">{warning}</small>}
     </article>
   );
 });
