@@ -23,6 +23,8 @@ type Device struct {
 type UserDevices struct {
 	User    string   `json:"user"`
 	Devices []Device `json:"devices"`
+	// HadDevices says that the user has no device, because the last was removed.
+	HadDevices bool `json:"had_devices,omitzero"`
 }
 
 // DevicePage is the result of [API.Devices]. With More, the last users did not fit.

@@ -189,3 +189,15 @@ fn one_time_packages_end_with_the_id_of_their_cluster() {
         assert_eq!(claimed["key_package"], package);
     }
 }
+
+#[test]
+fn a_user_without_devices_is_known_to_have_had_one() {
+    let harness = &mut harness();
+    let (mut ada, _) = team(harness);
+    ada.ok(harness, "device_set", new_device(1));
+    ada.ok(harness, "device_remove", json!({"device": id(1)}));
+
+    let page = ada.ok(harness, "devices", json!({"users": ["ada", "bob"]}));
+    assert_eq!(column_of(&page["users"], "had_devices"), json!([true, null]));
+    assert_eq!(column_of(&page["users"], "devices"), json!([[], []]));
+}

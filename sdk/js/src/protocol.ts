@@ -540,7 +540,7 @@ interface HandWrittenMethods {
   handshake: [Keyed & { basis: U64Like; data: string; fence?: boolean; epoch?: U64Like; idempotency_key?: string }, Committed];
   device_set: [{ device: string; version: number; certificate?: string; last_resort?: string; key_packages?: string[]; replace?: boolean; label?: string }, Applied];
   device_remove: [{ permanent?: boolean; device: string; user?: string }, Applied];
-  devices: [ReadOptions & { users: readonly string[] }, Op & { users: { user: string; devices: ListedDevice[] }[]; more: boolean }];
+  devices: [ReadOptions & { users: readonly string[] }, Op & { users: { user: string; devices: ListedDevice[]; had_devices?: boolean }[]; more: boolean }];
   key_package_claim: [{ user: string; device: string }, Op & { key_package?: string; last_resort?: boolean }];
   upload: [
     InRoom & { size: U64Like; sha256: string; content_type?: string; epoch?: U64Like },

@@ -55,6 +55,9 @@ pub struct UserDevices {
     pub user: String,
     /// At most 10.
     pub devices: Vec<Device>,
+    /// The user has no device, because the last was removed.
+    #[serde(default)]
+    pub had_devices: bool,
 }
 
 /// A device as the server lists it.

@@ -1824,6 +1824,8 @@ pub struct DevicePage {
 pub struct UserDevices {
     pub user: String,
     pub devices: Vec<Device>,
+    /// The user has no device, because the last was removed.
+    pub had_devices: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]

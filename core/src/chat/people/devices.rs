@@ -266,8 +266,10 @@ impl Chat {
         if fits { Ok(()) } else { Err(ErrorCode::Overloaded) }
     }
 
-    /// Removes the devices that were added up to this time.
+    /// Removes a deleted user's devices that were added up to this time.
     pub(super) fn remove_devices(&mut self, person: &PersonId, until: u64) {
+        self.forget_having_devices(person);
+
         let slots = self.devices(&mut Source::fetched(), person);
         let is_meant =
             |row: &[u8]| Device::read_from_prefix(row).is_ok_and(|(it, _)| it.added.get() <= until);
@@ -323,6 +325,9 @@ pub(super) fn list(chat: &Chat, source: &mut Source<'_>, ids: &[u8], with_use: b
                 push_field(&mut item, &[chat.is_device_idle(source, id, slot, row, &uses[slot]).into()]);
                 push_field(&mut item, &uses[slot]);
             }
+        }
+        if with_use && item.is_empty() && chat.has_had_devices(source, id) {
+            push_field(&mut item, &[]);
         }
         page.put_with(|out| out.put_long(&item))
     });

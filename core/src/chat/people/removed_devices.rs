@@ -18,6 +18,8 @@ use crate::wire::people::PersonId;
 use crate::wire::people::devices::{Device, DeviceId};
 
 const REMOVALS_KEPT: u64 = 100;
+/// The place of an empty row which shows that the user has had a device. Their deletion removes it.
+const MARK: u8 = u8::MAX;
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, Unaligned)]
 #[repr(C)]
@@ -72,6 +74,21 @@ impl Chat {
         };
         let key = id_key(Tag::RemovedDevice, owner, &[(number % REMOVALS_KEPT) as u8]);
         self.forest.rows.put(&key, Life::ENDLESS, row.as_bytes());
+
+        if device.version.get() > 0 {
+            self.forest.rows.put(&id_key(Tag::RemovedDevice, owner, &[MARK]), Life::ENDLESS, &[]);
+        }
+    }
+
+    pub(super) fn has_had_devices(&self, source: &mut Source<'_>, owner: &PersonId) -> bool {
+        self.row(source, &id_key(Tag::RemovedDevice, owner, &[MARK])).is_some()
+    }
+
+    /// The next user with this name starts without an identity.
+    pub(super) fn forget_having_devices(&mut self, owner: &PersonId) {
+        if self.rules().device_records {
+            self.forest.rows.remove(&id_key(Tag::RemovedDevice, owner, &[MARK]));
+        }
     }
 
     /// The times at which a tenant's removed devices had been added.

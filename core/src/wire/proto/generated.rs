@@ -1731,6 +1731,8 @@ pub struct UserDevices {
     pub user: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub devices: ::prost::alloc::vec::Vec<Device>,
+    #[prost(bool, optional, tag = "3")]
+    pub had_devices: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Device {
@@ -2128,7 +2130,7 @@ source!(DeviceSetRequest: device version certificate last_resort key_packages re
 source!(DeviceRemoveRequest: user device permanent);
 source!(KeyPackageClaimRequest: user device);
 target!(DevicePage: users more op shard);
-target!(UserDevices: user devices);
+target!(UserDevices: user devices had_devices);
 target!(Device: device certificate time version key_packages last_resort used idle label);
 target!(ClaimedPackage: key_package last_resort op shard);
 source!(UploadRequest: room size sha256 content_type epoch);

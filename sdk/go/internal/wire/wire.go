@@ -1177,6 +1177,8 @@ type DevicePage struct {
 type UserDevices struct {
 	User    string   `json:"user"`
 	Devices []Device `json:"devices,omitzero"`
+	// The user has no device, because the last was removed.
+	HadDevices *bool `json:"had_devices,omitzero"`
 }
 
 type Device struct {

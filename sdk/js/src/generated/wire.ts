@@ -1246,6 +1246,8 @@ export interface DevicePage {
 export interface UserDevices {
   user: string;
   devices: Device[];
+  /** The user has no device, because the last was removed. */
+  had_devices?: boolean;
 }
 
 export interface Device {
