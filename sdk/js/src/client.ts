@@ -152,6 +152,11 @@ export class Client extends Api {
     return this.#connection.tenant;
   }
 
+  /** The id of the cluster of the current or last connection. A restore or a recovery changes it. */
+  get cluster(): string | undefined {
+    return this.#connection.cluster;
+  }
+
   /** The WebSocket URL of each edge. */
   get urls(): readonly string[] {
     return this.#connection.urls;

@@ -1,19 +1,21 @@
 import type {
   Attachment, Client, Committed, HistoryOptions, HistoryPage, InboxOptions, MemberChange, Mentions,
-  FailedEntry, NewRoom, Result, SendOptions, SubscribeOptions, Subscription, TimelineOptions, U64, U64Like,
+  FailedEntry, NewRoom, Result, SubscribeOptions, Subscription, TimelineOptions, U64, U64Like,
 } from "tigerchat";
+import { ClientError } from "tigerchat";
 import type { DownloadOptions, UploadOptions } from "tigerchat/attachments";
 import { exportTexts, importTexts } from "./archives.js";
+import { type PublishOptions, toCommand, toDraft } from "./drafts.js";
 import { closed } from "./errors.js";
 import { type Identity, verify } from "./authors.js";
 import { toFailedEntry } from "./failures.js";
-import { downloadEncrypted, uploadEncrypted } from "./files.js";
+import { downloadEncrypted, forwardFile, type ForwardOptions, removalDraft, uploadEncrypted } from "./files.js";
 import { storeFailed } from "./host.js";
 import type { EncryptionEvents } from "./messages.js";
 import type { Description, Port } from "./port.js";
 import type { Store, Text } from "./stores/store.js";
 import { decryptedSubscription } from "./subscription.js";
-import { isRequested, Texts, toDraft } from "./texts.js";
+import { isRequested, Texts } from "./texts.js";
 import { EncryptedInbox } from "./views/inbox.js";
 import { EncryptedTimeline } from "./views/timeline.js";
 
@@ -36,6 +38,7 @@ export class Encryption {
   readonly #texts: Texts;
   #isOutstanding: boolean;
   #failed?: readonly FailedEntry[];
+  #removals: Promise<unknown> = Promise.resolve();
 
   constructor(client: Client, port: Port, store: Store, description: Description) {
     this.device = description.device;
@@ -113,12 +116,12 @@ export class Encryption {
   }
 
   /** Resolves when the message is committed, however long that takes. It survives a restart. The server sees `parent` and `mentions`. */
-  async publish(room: string, body: unknown, options: SendOptions & { parent?: U64Like } = {}): Promise<Committed> {
-    return this.#port.run({ send: toDraft(room, body, options) });
+  async publish(room: string, body: unknown, options: PublishOptions = {}): Promise<Committed> {
+    return this.#port.run(toCommand(toDraft(room, body, options)));
   }
 
   async edit(room: string, seq: U64Like, body: unknown, { mentions }: Mentions = {}): Promise<Committed> {
-    return this.#port.run({ send: { ...toDraft(room, body, { parent: seq, mentions }), is_edit: true } });
+    return this.#port.run(toCommand({ ...toDraft(room, body, { parent: seq, mentions }), is_edit: true }));
   }
 
   /** Queues an entry of `failed` again, and resolves with its new id. For any other id it does nothing. */
@@ -139,6 +142,24 @@ export class Encryption {
   /** Reads, checks and decrypts a file of a decrypted body. */
   download(room: string, attachment: Attachment, options?: DownloadOptions): Promise<Blob> {
     return downloadEncrypted(this.#client, room, attachment, options);
+  }
+
+  /** Copies a file and its preview from any room into an encrypted one, under fresh keys. The result is like that of `upload`. */
+  async forward(from: { room: string; seq?: U64Like }, attachment: Attachment, toRoom: string, options: ForwardOptions = {}): Promise<Attachment> {
+    if (options.plain && this.isEncrypted(toRoom)) throw new ClientError("invalid_argument", "a plain copy cannot go to an encrypted room");
+    return forwardFile(this.#client, from, attachment, toRoom, options);
+  }
+
+  /** Removes a file and its preview from one's own message. Readers get an edit. It needs the feature "content". */
+  async removeAttachment(room: string, seq: U64Like, id: string): Promise<Committed> {
+    // Each edit must begin from the body that the removal before it has left.
+    const removal = this.#removals.then(async () => {
+      const { messages } = await this.history(room, { from: seq, limit: 1, current: true, consistency: "linearizable" });
+      const own = messages.find((message) => message.seq === String(seq) && message.author === this.#client.user);
+      return this.#port.run<Committed>(toCommand(removalDraft(room, own, id)));
+    });
+    this.#removals = removal.catch(() => {});
+    return removal;
   }
 
   /** Resolves when each message that is waiting, also from before a restart, has been sent or has failed. */

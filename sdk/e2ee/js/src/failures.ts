@@ -1,5 +1,6 @@
 // The refused messages and edits, as records in the device's store. The device ignores these records.
 import type { FailedEntry, Json, WireError } from "tigerchat";
+import { fromQueued } from "./drafts.js";
 import { toError } from "./errors.js";
 import type { Draft, Event, Outcome } from "./messages.js";
 import type { Write } from "./stores/store.js";
@@ -34,7 +35,7 @@ export function failureWrites(events: Event[], pending: ReadonlyMap<string, Draf
   const queued = new Map<string, Draft>();
   const writes: Write[] = [];
   for (const event of events) {
-    if (event.type === "queued") queued.set(event.id, event.draft);
+    if (event.type === "queued") queued.set(event.id, fromQueued(event));
     const failure = event.type === "done" && toFailedDraft(event.id, pending.get(event.id) ?? queued.get(event.id), event.outcome);
     if (failure) writes.push({ type: "put", key: KEY_PREFIX + failure.id, value: JSON.stringify(failure) });
   }

@@ -1,8 +1,15 @@
 // Encrypted attachments, as in docs/reference/encryption-format.md.
 //
 // Invariant: a key encrypts one file, which makes the fixed nonce safe. The server gets neither the name nor the type.
-import { type Attachment, type Client, ClientError } from "tigerchat";
-import { describePicture, download, type DownloadOptions, safeType, upload, type UploadOptions } from "tigerchat/attachments";
+import { type Attachment, type Client, ClientError, type RoomEvent, type U64Like } from "tigerchat";
+import { attachmentsOf, describePicture, download, type DownloadOptions, safeType, upload, type UploadOptions } from "tigerchat/attachments";
+import { toDraft } from "./drafts.js";
+import type { Draft } from "./messages.js";
+
+export interface ForwardOptions extends Pick<UploadOptions, "signal" | "onProgress" | "retryMs"> {
+  /** Stores the copy unencrypted, for a plain room. */
+  plain?: boolean;
+}
 
 const OPAQUE = "application/octet-stream";
 const CIPHER = { name: "AES-GCM", iv: new Uint8Array(12), additionalData: new TextEncoder().encode("tigerchat 1 attachment") };
@@ -34,4 +41,27 @@ export async function downloadEncrypted(client: Client, room: string, attachment
   } catch (cause) {
     throw new ClientError("attachment_mismatch", "the key in the message does not decrypt the file", cause);
   }
+}
+
+/** The bytes pass through this device. A copy by the store would keep the key, and show the server that both rooms have one file. */
+export async function forwardFile(
+  client: Client, { room, seq }: { room: string; seq?: U64Like }, attachment: Attachment, toRoom: string, { plain, ...options }: ForwardOptions,
+): Promise<Attachment> {
+  const { name, type, width, height } = attachment;
+  const { signal, retryMs } = options;
+  const read = attachment.key ? downloadEncrypted : download;
+  const content = await read(client, room, attachment, { seq, signal, retryMs });
+  const preview = attachment.preview ? await read(client, room, attachment, { seq, signal, retryMs, preview: true }) : false;
+
+  return (plain ? upload : uploadEncrypted)(client, toRoom, content, { ...options, name, type, width, height, preview });
+}
+
+/** The edit that takes a file out of a decrypted message of this user. */
+export function removalDraft(room: string, message: RoomEvent | undefined, id: string): Draft {
+  const file = attachmentsOf(message?.body).find((it) => it.id === id);
+  if (!message || !file) throw new ClientError("invalid_argument", "the user has no readable message with this file; a moderator can erase the message");
+
+  const body = message.body as { attachments: ({ id?: string } | null)[] };
+  const remainder = { ...body, attachments: body.attachments.filter((it) => it?.id !== id) };
+  return { ...toDraft(room, remainder, { parent: message.seq }), is_edit: true, options: { removed_file: id, removed_preview: file.preview?.id } };
 }

@@ -12,14 +12,14 @@ import type { Store } from "./stores/store.js";
 export interface HostSetup {
   client: Client;
   store: Store;
-  options: object;
+  options: Record<string, unknown>;
   wasm?: URL | string;
 }
 
 let loaded: Promise<unknown> | undefined;
 
-function load(url: URL | string = new URL("../wasm/device_bg.wasm", import.meta.url)): Promise<unknown> {
-  return (loaded ??= init({ module_or_path: fetchModule(url) }).catch((cause: unknown) => {
+function load(url: URL | string | undefined): Promise<unknown> {
+  return (loaded ??= init({ module_or_path: fetchModule(url, () => new URL("../wasm/device_bg.wasm", import.meta.url)) }).catch((cause: unknown) => {
     loaded = undefined;
     throw new ClientError("invalid_argument", "the WebAssembly module cannot be loaded; the option `wasm` gives its URL", cause);
   }));
@@ -62,9 +62,14 @@ export class Host {
     const abortCalls = (): void => this.#calls.forEach((call) => call.abort());
     const stops = [
       abortCalls,
-      client.on("state", ({ status }) => (status === "connected" ? this.push("connected") : abortCalls())),
+      client.on("state", ({ status }) => {
+        if (status === "connected") this.push("connected");
+        else abortCalls();
+        this.push(this.#connectionInput());
+      }),
       client.on("room_changed", (change) => this.push({ changed: [change.room, change.removed ? null : Number(change.head)] })),
     ];
+    this.#inputs.unshift(this.#connectionInput());
     signal.addEventListener("abort", () => this.#wake?.());
     try {
       while (!signal.aborted) {
@@ -84,11 +89,16 @@ export class Host {
     }
   }
 
+  #connectionInput(): Input {
+    const { state, cluster = "" } = this.#setup.client;
+    return state.status === "connected" ? { cluster } : "offline";
+  }
+
   async #open(): Promise<Device> {
     const { client, store, options, wasm } = this.#setup;
     const [records] = await Promise.all([store.records().catch(storeFailed), load(wasm)]);
     try {
-      return new Device(client.user!, JSON.stringify(options), JSON.stringify(records));
+      return new Device(client.user ?? "", JSON.stringify(options), JSON.stringify(records));
     } catch (thrown) {
       throw toError(failureOf(thrown));
     }
@@ -110,7 +120,9 @@ export class Host {
     if (client.state.status !== "connected") call.abort();
     this.#calls.add(call);
     try {
-      this.push({ reply: [id, { Ok: await client.call(method as Method, params, { signal: call.signal }) }] });
+      // The device must learn of slow mode, so that other writes can overtake the message.
+      const retry = method !== "publish";
+      this.push({ reply: [id, { Ok: await client.call(method as Method, params, { signal: call.signal, retry }) }] });
     } catch (error) {
       this.push({ reply: [id, { Err: toFailure(error) }] });
     }

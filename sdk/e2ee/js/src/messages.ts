@@ -11,6 +11,15 @@ export interface Draft {
   is_edit?: boolean;
   mentions?: readonly string[] | null;
   attachments?: string[];
+  /** The device takes them apart from the draft. */
+  options?: DraftOptions;
+}
+
+interface DraftOptions {
+  idempotency_key?: string | null;
+  mention_room?: boolean;
+  removed_file?: string | null;
+  removed_preview?: string | null;
 }
 
 /** A user with one of their identity keys. */
@@ -26,6 +35,8 @@ export type Command =
   | "ready"
   | { forget: string }
   | { send: Draft }
+  | { send_with: [draft: Draft, options: DraftOptions] }
+  | { cursor: string }
   | { cancel: string }
   | { sync: [room: string, until: [seq: number, time: U64] | null] }
   | { approve: [room: string, readers: Reader[], isApproved: boolean] }
@@ -40,6 +51,8 @@ export type Command =
 
 export type Input =
   | "connected"
+  | "offline"
+  | { cluster: string }
   | { reply: [id: number, outcome: Outcome] }
   | { entry: [room: string, entry: RoomEvent] }
   | { texts: [id: number, texts: Text[]] }
@@ -72,7 +85,7 @@ export interface EncryptionEvents extends Notices {
 
 interface Events extends Notices {
   done: { id: string; outcome: Outcome };
-  queued: { id: string; draft: Draft };
+  queued: { id: string; draft: Draft; options?: DraftOptions };
   waiting: { id: string; error: WireError };
   link_code: { code: string };
   pinned: { room: string };

@@ -1,9 +1,10 @@
+import type { Client } from "tigerchat";
 import type { Approve } from "./port.js";
 import type { Store } from "./stores/store.js";
 
 /** A new device of a user who has others needs `recoveryKey`, `onLinkCode` or `newIdentity`. A device that has an identity ignores them. */
 export interface EncryptionOptions {
-  /** In a browser, the default is IndexedDB under the user's name. */
+  /** In a browser, the default is IndexedDB under a name for the user, the tenant and the deployment. */
   store?: Store;
   recoveryKey?: string;
   /** Receives the code for `linkDevice` on another device, for which `encryption` then waits. */
@@ -22,9 +23,15 @@ export interface EncryptionOptions {
   wasm?: URL | string;
 }
 
+export function addressOf(client: Client): string {
+  return [...client.urls].sort().join(" ");
+}
+
 /** The options in the form that the WebAssembly device takes. */
-export function deviceOptions(options: EncryptionOptions): object {
+export function deviceOptions(client: Client, options: EncryptionOptions): Record<string, unknown> {
   return {
+    address: addressOf(client),
+    tenant: client.tenant,
     recovery_key: options.recoveryKey,
     link: Boolean(options.onLinkCode),
     new_identity: options.newIdentity,

@@ -1,17 +1,19 @@
-// A tab's way to the device. The tab that holds the store's Web Lock runs it, and the others send it their commands.
+// The application's side of a device: its commands, its events, and its drafts.
 //
 // Invariant: a command is repeated to each new leader until it is done. The device executes it once.
 import type { RoomEvent, TigerChatError } from "tigerchat";
+import { fromQueued, type Queued, toCommand } from "./drafts.js";
 import { notify, toError } from "./errors.js";
 import { type Failure, failureRemoval, readFailures, toFailedDraft } from "./failures.js";
-import { Host, type HostSetup, storeFailed } from "./host.js";
-import type { Command, Draft, EncryptionEvents, Event, Input, Outcome, Reader } from "./messages.js";
+import { type HostSetup, storeFailed } from "./host.js";
+import type { Command, Draft, EncryptionEvents, Event, Outcome, Reader } from "./messages.js";
 import type { Store } from "./stores/store.js";
+import type { Question } from "./tabs/approvals.js";
+import { Tab } from "./tabs/tab.js";
+import { directTransport, type Discarded, type Endpoint, type Transport } from "./transport.js";
 
 const FAILED_MAX = 1000;
 
-type Discarded = { type: "discarded"; id: string };
-type Broadcast = { input: Input } | { events: (Event | Discarded)[] } | "leading";
 export type PortEvent = Event | Discarded | { type: "failed_changed" } | ({ type: "closed" } & EncryptionEvents["closed"]) | ({ type: "failed" } & EncryptionEvents["failed"]);
 export type Approve = (room: string, readers: Reader[]) => boolean | Promise<boolean>;
 
@@ -19,11 +21,11 @@ export interface Description {
   device: string;
   recovery_key: string;
   outstanding: boolean;
-  pending: { id: string; draft: Draft }[];
+  pending: Queued[];
   rooms: string[];
 }
 
-export class Port {
+export class Port implements Endpoint {
   /** The drafts in the outbox, and the rooms that the store knows to be encrypted. */
   readonly pending = new Map<string, Draft>();
   readonly pinned = new Set<string>();
@@ -31,32 +33,27 @@ export class Port {
   readonly failed = new Map<string, Failure>();
   /** Its reason is the error that has closed the port. */
   readonly signal: AbortSignal;
+  isStarted = false;
   readonly #store: Store;
   /** The ids of the failures whose retries are being stored. */
   readonly #retrying = new Set<string>();
   readonly #closing = new AbortController();
   readonly #listeners = new Set<(event: PortEvent) => void>();
   readonly #commands = new Map<string, { command: Command; resolve: (result: never) => void; reject: (error: unknown) => void }>();
-  readonly #channel: BroadcastChannel | undefined;
+  readonly #transport: Transport;
   readonly #approve: Approve | undefined;
   readonly #released: Promise<void>;
-  #host?: Host;
 
   constructor(setup: HostSetup, approve?: Approve) {
-    const [{ store }, { signal }] = [setup, this.#closing];
-    this.signal = signal;
+    const { store } = setup;
+    this.signal = this.#closing.signal;
     this.#store = store;
     this.#approve = approve;
-    this.#channel = store.name === undefined ? undefined : new BroadcastChannel(store.name);
-    this.#channel?.addEventListener("message", ({ data }: MessageEvent<Broadcast>) => this.#onBroadcast(data));
-    const lead = (): Promise<void> => this.#lead(setup);
-    this.#released = (store.name === undefined ? lead() : navigator.locks.request(store.name, { signal }, lead))
+    this.#transport = store.name === undefined ? directTransport(setup, this) : new Tab(setup, this, store.name);
+    this.#released = this.#transport.run()
       .catch((error: TigerChatError) => void this.close(error))
-      .then(() => {
-        this.#channel?.close();
-        // A store that fails to close has lost nothing.
-        return store.close().catch(() => {});
-      });
+      // A store that fails to close has lost nothing.
+      .then(() => store.close().catch(() => {}));
   }
 
   listen(listener: (event: PortEvent) => void): () => void {
@@ -64,20 +61,20 @@ export class Port {
     return () => void this.#listeners.delete(listener);
   }
 
-  run<T>(command: Command, id: string = crypto.randomUUID()): Promise<T> {
+  run<T>(command: Command, id: string = this.#newId()): Promise<T> {
     return new Promise((resolve, reject) => {
       this.signal.throwIfAborted();
-      this.#send({ command: [id, command] });
+      this.#transport.send({ command: [id, command] });
       this.#commands.set(id, { command, resolve, reject });
     });
   }
 
   /** Resolves with the draft's id when it is in the store. */
   queue(draft: Draft): Promise<string> {
-    const id = crypto.randomUUID();
+    const id = this.#newId();
     return new Promise((resolve, reject) => {
       const stop = this.listen((event) => event.type === "queued" && event.id === id && resolve(id));
-      this.run({ send: draft }, id).then(() => resolve(id), reject).finally(stop);
+      this.run(toCommand(draft), id).then(() => resolve(id), reject).finally(stop);
     });
   }
 
@@ -117,15 +114,15 @@ export class Port {
     if (!this.failed.has(id) || this.signal.aborted) return false;
 
     const event: Discarded = { type: "discarded", id };
-    this.#channel?.postMessage({ events: [event] });
-    this.#onEvent(event);
+    this.#transport.share?.(event);
+    this.onEvent(event);
     await this.#store.apply([failureRemoval(id)]).catch(storeFailed);
     return true;
   }
 
   /** Saves the device a read. Another tab's connection may be to a cluster that has been replaced. */
   offer(room: string, entry: RoomEvent): void {
-    this.#host?.push({ entry: [room, entry] });
+    this.#transport.host?.push({ entry: [room, entry] });
   }
 
   /** Resolves when the store is released. */
@@ -138,38 +135,27 @@ export class Port {
     return this.#released;
   }
 
-  #lead(setup: HostSetup): Promise<void> {
-    this.#host = new Host(setup, this.pending, (events) => {
-      this.#channel?.postMessage({ events });
-      this.#onBroadcast({ events });
-    });
-    this.#channel?.postMessage("leading");
-    this.#onBroadcast("leading");
-    return this.#host.run(this.signal);
+  onDevice(): void {
+    // The last leader may have ended a draft or pinned a room without notifying this tab.
+    for (const [id, draft] of this.pending) this.#transport.send({ command: [id, toCommand(draft)] });
+    for (const [id, { command }] of this.#commands) this.#transport.send({ command: [id, command] });
+    // If it fails, the device has stopped, which is an event.
+    if (this.isStarted) this.run("describe").catch(() => {});
   }
 
-  #send(input: Input): void {
-    if (this.#host) this.#host.push(input);
-    else this.#channel?.postMessage({ input });
+  /** A callback that throws has refused. */
+  async ask({ room, readers }: Question): Promise<void> {
+    const answer = await new Promise((resolve) => resolve(this.#approve?.(room, structuredClone(readers)))).catch(() => false);
+    if (!this.signal.aborted) this.#transport.send({ command: [crypto.randomUUID(), { approve: [room, readers, answer === true] }] });
   }
 
-  #onBroadcast(message: Broadcast): void {
+  onEvent(event: Event | Discarded): void {
     if (this.signal.aborted) return;
-    if (message === "leading") {
-      // The last leader may have ended a draft without telling anyone.
-      for (const [id, send] of this.pending) this.#send({ command: [id, { send }] });
-      for (const [id, { command }] of this.#commands) this.#send({ command: [id, command] });
-    } else if ("input" in message) this.#host?.push(message.input);
-    else for (const event of message.events) this.#onEvent(event);
-  }
-
-  #onEvent(event: Event | Discarded): void {
     if (event.type === "discarded" && this.failed.delete(event.id)) notify(this.#listeners, { type: "failed_changed" });
-    if (event.type === "queued") this.pending.set(event.id, event.draft);
+    if (event.type === "queued") this.pending.set(event.id, fromQueued(event));
     if (event.type === "pinned") this.pinned.add(event.room);
     if (event.type === "unpinned") this.pinned.delete(event.room);
     if (event.type === "done") this.#onDone(event.id, event.outcome);
-    if (event.type === "approval" && this.#host) void this.#ask(event.room, event.readers);
     if (event.type === "stopped") void this.close(toError(event.error));
     notify(this.#listeners, event);
   }
@@ -190,15 +176,14 @@ export class Port {
     if ("Err" in outcome) return waiting?.reject(toError(outcome.Err));
     if (waiting?.command === "describe") {
       const { pending, rooms } = outcome.Ok as Description;
-      for (const item of pending) this.pending.set(item.id, item.draft);
+      this.isStarted = true;
+      for (const item of pending) this.pending.set(item.id, fromQueued(item));
       for (const room of rooms) this.pinned.add(room);
     }
     waiting?.resolve(outcome.Ok as never);
   }
 
-  /** A callback that throws has refused. */
-  async #ask(room: string, readers: Reader[]): Promise<void> {
-    const answer = await new Promise((resolve) => resolve(this.#approve?.(room, structuredClone(readers)))).catch(() => false);
-    this.#send({ command: [crypto.randomUUID(), { approve: [room, readers, answer === true] }] });
+  #newId(): string {
+    return this.#transport.id + crypto.randomUUID();
   }
 }

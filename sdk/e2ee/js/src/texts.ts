@@ -1,15 +1,14 @@
-// The step from the server's entries to the store's texts, and from bodies to drafts.
+// The step from the server's entries to the store's texts.
 //
 // Invariant: a body comes only from the store, and only for the entry, author and parent that it was decrypted for.
-import {
-  type Authorship, ClientError, type HistoryOptions, type Json, Kind, type Message, type RoomEvent, type SendOptions, type U64Like, type Unreadable,
-} from "tigerchat";
-import { attachmentsOf, withAttachments } from "tigerchat/attachments";
+import { type Authorship, type HistoryOptions, type Json, Kind, type Message, type RoomEvent, type Unreadable } from "tigerchat";
 import { isMarked, verify } from "./authors.js";
 import { storeFailed } from "./host.js";
-import type { Draft } from "./messages.js";
 import type { Port } from "./port.js";
 import type { Store, Text } from "./stores/store.js";
+
+/** The sequences that are read from the store at once. */
+const WINDOW = 500;
 
 export interface Content extends Authorship {
   body: Json | undefined;
@@ -17,20 +16,6 @@ export interface Content extends Authorship {
 }
 
 type Place = Pick<Message, "seq" | "time" | "author" | "parent" | "edited"> & { kind?: number; erased?: boolean };
-
-export function toDraft(room: string, body: unknown, { parent = 0, mentions, mention_room, attachments = [] }: SendOptions & { parent?: U64Like }): Draft {
-  if (mention_room) throw new ClientError("invalid_argument", "an encrypted message cannot mention the room");
-  if (attachments.some(({ key, preview }) => !key || (preview && !preview.key))) throw new ClientError("invalid_argument", "an attachment is not encrypted: use `upload` of this package");
-  let json: string | undefined;
-  try {
-    json = JSON.stringify(withAttachments(body, attachments));
-  } catch (cause) {
-    throw new ClientError("invalid_argument", "the body is not JSON", cause);
-  }
-  if (json === undefined) throw new ClientError("invalid_argument", "the body is missing");
-  const previews = attachmentsOf(withAttachments({}, attachments)).flatMap(({ preview }) => preview ?? []);
-  return { room, body: json, parent: Number(parent), mentions, ...(attachments.length > 0 && { attachments: [...attachments, ...previews].map(({ id }) => id) }) };
-}
 
 /** Whether an entry is what was asked for. An application would show any other as a message, or under the wrong parent. */
 export function isRequested({ kind, parent }: RoomEvent, { current, thread }: HistoryOptions = {}): boolean {
@@ -94,6 +79,15 @@ export class Texts {
     const stored = await Promise.all(wanted.map(({ seq }) => this.#stored(room, Number(seq))));
     const texts = new Map((await verify(this.#port, stored.flat())).map((text) => [text.seq, text]));
     return places.map((place) => (place.erased ? { body: undefined } : toContent(currentText(place, texts))));
+  }
+
+  /** A room's stored messages and edits, up to the last entry that the device has read. */
+  async *newestFirst(room: string): AsyncGenerator<Text> {
+    // The range grows, because a long beginning of the room may have no texts.
+    let size = WINDOW;
+    for (let to = await this.#port.run<number>({ cursor: room }); to > 0; to -= size, size *= 2) {
+      yield* (await this.#store.texts(room, Math.max(to - size + 1, 1), to).catch(storeFailed)).reverse();
+    }
   }
 
   /** Replaces the bodies of messages and edits. */

@@ -1,6 +1,6 @@
 // What the components below one `ChatRoot` share.
 import { createContext, type ReactNode, useContext } from "react";
-import { type Client, ClientError, type InboxRoom } from "tigerchat";
+import { type Attachment, type Client, ClientError, type InboxRoom } from "tigerchat";
 import type { FilesOption } from "../attachments.js";
 import type { EncryptionOption, FailureSource, useInbox } from "../hooks.js";
 import type { Drafts } from "./composer/drafts.js";
@@ -11,6 +11,8 @@ import type { Texts } from "./texts.js";
 export type Encryption = NonNullable<EncryptionOption["encryption"] & FilesOption["encryption"]> & FailureSource & Pick<Client, "edit" | "erase"> & {
   isEncrypted(room: string): boolean;
   createRoom(room: string, settings: { members: string[] }): Promise<unknown>;
+  forward?(from: { room: string; seq: string }, file: Attachment, toRoom: string, options: { plain: boolean }): Promise<Attachment>;
+  removeAttachment?(room: string, seq: string, id: string): Promise<unknown>;
 };
 
 export interface ChatActions {

@@ -157,6 +157,7 @@ export const defaultTexts = {
   pictureFailed: "This picture cannot be shown.",
   forward: "Forward",
   forwardNamed: (name: string) => `Forward ${name}`,
+  forwardsUnencrypted: "That room is not end-to-end encrypted. The server can read the copy.",
   forwarded: "The file was forwarded.",
   removeFileWarning: "The file is removed from this message for everyone. This cannot be undone.",
 

@@ -32,10 +32,23 @@ export type Write =
   /** Removes the texts in this range, with both ends. */
   | { type: "drop"; room: string; from: number; to: number };
 
+/** The failure of a write after a later claim. */
+export class ClaimLost extends Error {}
+
+/** The means to take a store from a suspended tab. */
+export interface Fencing {
+  /** Until `release`, `apply` throws `ClaimLost` if there is a later claim. A later claim has a higher `term`. */
+  claim(): Promise<{ term: number; release(): void }>;
+  /** Ends the access of the tabs that make no claims. */
+  disconnectOthers(): Promise<void>;
+}
+
 /** A device's keys and texts. It must have a `name`, or refuse a second user by itself. */
 export interface Store {
   /** Tabs whose stores have the same name elect one that runs the device. */
   readonly name?: string;
+  /** A store that wraps `indexedDbStore` should pass it on. Without it, a suspended tab is not replaced. */
+  readonly fencing?: Fencing;
   records(): Promise<Record<string, string>>;
   /** Applies the writes in order, in one durable transaction. */
   apply(writes: Write[]): Promise<void>;

@@ -39,7 +39,7 @@ export abstract class DecryptedView<Value> {
     };
   }
 
-  protected abstract decrypt(value: Value): Promise<Partial<Value>>;
+  protected abstract decrypt(value: Value & ViewStatus): Promise<Partial<Value & ViewStatus>>;
 
   /** Adds what does not come from the server. */
   protected complete(value: Value & ViewStatus): Value & ViewStatus {

@@ -1,9 +1,11 @@
 import type { Client, Committed, Json, Message, SendOptions, Timeline, TimelineOptions, TimelinePosition, TimelineValue, ViewStatus } from "tigerchat";
+import { toDraft } from "../drafts.js";
 import { toError } from "../errors.js";
 import type { Draft, Outcome } from "../messages.js";
 import type { Port, PortEvent } from "../port.js";
-import { type Content, type Texts, toDraft } from "../texts.js";
+import type { Content, Texts } from "../texts.js";
 import { changesTexts, DecryptedView } from "./decrypted.js";
+import { storedPage } from "./stored.js";
 
 function withText(content: Content): Content & { text: string } {
   const text = typeof content.body === "object" ? (content.body as { text?: Json } | null)?.text : content.body;
@@ -25,6 +27,9 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
   readonly #thread: number | undefined;
   readonly #hasReplies: boolean;
   readonly #hasNotices: boolean;
+  readonly #options: TimelineOptions;
+  /** The client has been offline since the view began to load. */
+  #wasOffline = false;
   /** The moves to the end that are in flight. */
   #jumps = 0;
   /** The drafts whose entries are not shown yet. */
@@ -39,6 +44,7 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
     this.#client = client;
     this.#texts = texts;
     this.#timeline = timeline;
+    this.#options = options;
     this.#hasReplies = options.thread !== undefined || options.replies !== false;
     this.#hasNotices = options.thread === undefined && options.notices === true;
     this.#thread = options.thread === undefined ? undefined : Number(options.thread);
@@ -94,6 +100,11 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
     this.#own.clear();
     for (const [id, { draft, error }] of this.port.failed) this.#add(id, draft, { status: "failed", error: toError(error) });
     for (const [id, draft] of this.port.pending) this.#add(id, draft);
+    const onState = (): void => {
+      if (this.#timeline.current.status === "loading" && this.#client.state.status !== "connected") void this.update();
+    };
+    signal.addEventListener("abort", this.#client.on("state", onState));
+    onState();
     // Without the subscription, the device reads the entries itself.
     this.#offerEntries(signal).catch(() => {});
   }
@@ -110,7 +121,17 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
     super.onEvent(event);
   }
 
-  protected async decrypt({ messages }: TimelineValue): Promise<Partial<TimelineValue>> {
+  protected async decrypt({ messages, status }: TimelineValue & ViewStatus): Promise<Partial<TimelineValue & ViewStatus>> {
+    this.#wasOffline = status === "loading" && (this.#wasOffline || this.#client.state.status !== "connected");
+    if (!this.#wasOffline || !this.port.pinned.has(this.room)) return this.#decrypt(messages);
+
+    const { users } = this.#client.blockList.current;
+    const page = await storedPage(this.#texts.newestFirst(this.room), this.#options);
+    const value = await this.#decrypt(page.map((message) => ({ ...message, blocked: users.has(message.author) })));
+    return { ...value, status: "ready", cached: true };
+  }
+
+  async #decrypt(messages: readonly Message[]): Promise<Partial<TimelineValue>> {
     const committed = messages.filter((message) => message.status === "sent" && this.#isRequested(message));
     // A notice is the server's own entry, which is not encrypted.
     for (const source of committed) if (source.notice) this.#rows.set(source.time, { source, message: { ...source, text: "" } });
@@ -168,7 +189,7 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
     const isListed = (this.#thread ?? parent) === parent && (!parent || this.#hasReplies);
     if (room !== this.room || !body || !(is_edit || isListed)) return;
     const content = { ...withText({ body: JSON.parse(body) as Json }), parent: parent ? String(parent) : undefined };
-    const message: Message = { id, status: "pending", author: this.#client.user!, ...content, erased: false, blocked: false, reactions: [], replies: 0 };
+    const message: Message = { id, status: "pending", author: this.#client.user ?? "", ...content, erased: false, blocked: false, reactions: [], replies: 0 };
     this.#own.set(id, { draft, message: { ...message, ...outcome } });
   }
 

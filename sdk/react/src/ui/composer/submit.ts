@@ -10,8 +10,8 @@ import type { Draft } from "./drafts.js";
 
 export function useCanMentionRoom(): boolean {
   const { client } = useUi();
-  const { canModerate, isEncrypted } = useScope();
-  return canModerate && !isEncrypted && client.features.includes("attention");
+  const { canModerate } = useScope();
+  return canModerate && client.features.includes("attention");
 }
 
 export function useSubmit(draft: Draft, thread: string | undefined): () => void {

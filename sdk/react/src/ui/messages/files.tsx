@@ -40,11 +40,13 @@ function File(props: FileProps): ReactElement {
   const seq = message.seq!;
   const name = file.name || texts.file;
   const shown = file.preview ?? file;
-  const canChange = !isEncrypted && client.features.includes("content");
+  const canChange = client.features.includes("content") && (!isEncrypted || source.encryption?.forward !== undefined);
+  // Only its author can write the edit of an encrypted message.
+  const canRemove = canChange && (message.author === user || (canModerate && !isEncrypted));
 
   const load = (): Promise<Blob> => source.encryption?.download(room, file, { seq }) ?? download(client, room, file, { seq });
   const remove = (): void => showDialog(
-    <Dialog title={texts.removeNamed(name)} verb={texts.remove} onSubmit={() => removeAttachment(client, room, seq, file.id)}>
+    <Dialog title={texts.removeNamed(name)} verb={texts.remove} onSubmit={() => source.encryption?.removeAttachment?.(room, seq, file.id) ?? removeAttachment(client, room, seq, file.id)}>
       <p>{texts.removeFileWarning}</p>
     </Dialog>,
   );
@@ -57,7 +59,7 @@ function File(props: FileProps): ReactElement {
           <Icon name="clip" /><bdi className="tc-label">{name}</bdi><small dir="auto">{texts.size(file.size)}</small>
         </button>
         {canChange && <IconButton icon="forward" label={texts.forwardNamed(name)} onClick={() => showDialog(<ForwardDialog {...props} />)} />}
-        {canChange && (message.author === user || canModerate) && <IconButton icon="bin" label={texts.removeNamed(name)} onClick={remove} />}
+        {canRemove && <IconButton icon="bin" label={texts.removeNamed(name)} onClick={remove} />}
       </div>
     </div>
   );
@@ -81,12 +83,20 @@ function Picture({ room, message: { seq }, file }: FileProps): ReactElement {
 }
 
 function ForwardDialog({ room, message, file }: FileProps): ReactElement {
-  const { client, texts, notify, isEncrypted } = useUi();
-  const targets = useInboxes().inbox.rooms.filter((item) => item.room !== room && !item.encrypted && !isEncrypted(item.room));
+  const { client, texts, notify, isEncrypted, encryption } = useUi();
+  const { rooms } = useInboxes().inbox;
+  const [chosen, setChosen] = useState("");
+  const isPlain = (name: string): boolean => !isEncrypted(name) && rooms.some((item) => item.room === name && !item.encrypted);
+  const targets = rooms.filter((item) => item.room !== room && (isPlain(item.room) || encryption?.forward !== undefined));
 
   async function submit(to: string): Promise<void> {
-    const attachment = await forward(client, { room, seq: message.seq! }, file, to);
-    await client.timeline(to).send({ text: "" }, { attachments: [attachment] });
+    const from = { room, seq: message.seq! };
+    const plain = isPlain(to);
+    const attachment = await (plain && !file.key ? forward(client, from, file, to) : encryption?.forward?.(from, file, to, { plain }));
+    const writer = plain ? client : encryption;
+    if (!attachment || !writer) throw new Error(texts.locked);
+
+    await writer.timeline(to, {}).send({ text: "" }, { attachments: [attachment] });
   }
 
   return (
@@ -94,11 +104,12 @@ function ForwardDialog({ room, message, file }: FileProps): ReactElement {
       <label className="tc-field">
         {texts.to}
         {/* The rooms change their order with each message, so none is chosen in advance. */}
-        <select name="to" required>
+        <select name="to" required onChange={(event) => setChosen(event.currentTarget.value)}>
           <option />
           {targets.map((item) => <option key={item.room} value={item.room}><RoomLabel room={item.room} /></option>)}
         </select>
       </label>
+      {file.key && isPlain(chosen) && <p role="alert">{texts.forwardsUnencrypted}</p>}
     </Dialog>
   );
 }
