@@ -21,6 +21,6 @@ export async function verify(port: Port, texts: Text[]): Promise<Text[]> {
 }
 
 /** Whether an application should warn that the text may not be its author's. */
-export function isMarked({ identity, approved, forwarded_by }: Text): boolean {
+export function isMarked({ identity, approved, forwarded_by }: Pick<Text, "identity" | "approved" | "forwarded_by">): boolean {
   return Boolean(forwarded_by ?? (identity && !approved));
 }

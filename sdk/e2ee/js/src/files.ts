@@ -3,6 +3,7 @@
 // Invariant: a key encrypts one file, which makes the fixed nonce safe. The server gets neither the name nor the type.
 import { type Attachment, type Client, ClientError, type RoomEvent, type U64Like } from "tigerchat";
 import { attachmentsOf, describePicture, download, type DownloadOptions, safeType, upload, type UploadOptions } from "tigerchat/attachments";
+import { isMarked } from "./authors.js";
 import { toDraft } from "./drafts.js";
 import type { Draft } from "./messages.js";
 
@@ -60,6 +61,8 @@ export async function forwardFile(
 export function removalDraft(room: string, message: RoomEvent | undefined, id: string): Draft {
   const file = attachmentsOf(message?.body).find((it) => it.id === id);
   if (!message || !file) throw new ClientError("invalid_argument", "the user has no readable message with this file; a moderator can erase the message");
+  // The edit would give the text this user's signature.
+  if (isMarked(message)) throw new ClientError("invalid_argument", "the message is not proven to be this user's; erase it");
 
   const body = message.body as { attachments: ({ id?: string } | null)[] };
   const remainder = { ...body, attachments: body.attachments.filter((it) => it?.id !== id) };

@@ -7,6 +7,7 @@ export type { EncryptionEvents, Reader } from "./messages.js";
 export { encryption } from "./open.js";
 export type { EncryptionOptions } from "./options.js";
 export { clearStore } from "./stores/clear.js";
+export { defaultStore } from "./stores/default.js";
 export { indexedDbStore } from "./stores/indexed-db.js";
 export type { Store, Text, Write } from "./stores/store.js";
 export type { EncryptedInbox } from "./views/inbox.js";

@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { attachmentsOf, download, upload } from "tigerchat/attachments";
-import { pair, until } from "./support.js";
+import { attachmentsOf, download, removeAttachment, upload } from "tigerchat/attachments";
+import { bodies, names, pair, until } from "./support.js";
 
 const { text, key, stored } = JSON.parse(readFileSync(new URL("../../tests/golden/attachment-1.json", import.meta.url)));
 
@@ -40,4 +40,45 @@ test("a preview is encrypted under a key of its own", async (t) => {
   const { seq } = await ada.publish(room, "look", { attachments: [file] });
   assert.equal(await (await bob.download(room, file, { seq, preview: true })).text(), "small");
   assert.doesNotMatch(await (await download(bob.client, room, plain, { seq })).text(), /small/);
+});
+
+test("a file is forwarded between encrypted and plain rooms", async (t) => {
+  const { room, ada, bob } = await pair(t);
+  const [open] = names("open");
+  await bob.client.roomCreate(open);
+  const file = await ada.upload(room, new File(["plan"], "plan.txt"), { preview: new Blob(["small"]) });
+  const from = { room, seq: (await ada.publish(room, "", { attachments: [file] })).seq };
+  await bob.sync(room);
+  await assert.rejects(bob.forward(from, file, room, { plain: true }), { reason: "invalid_argument" });
+
+  const plain = await bob.forward(from, file, open, { plain: true });
+  const shared = { room: open, seq: (await bob.client.publish(open, "", { attachments: [plain] })).seq };
+  assert.equal(await (await download(bob.client, open, plain)).text(), "plan");
+
+  for (const copy of [await bob.forward(from, file, room), await bob.forward(shared, plain, room)]) {
+    await bob.publish(room, "", { attachments: [copy] });
+    assert.notEqual(copy.key, file.key);
+    assert.equal(copy.name, "plan.txt");
+    assert.equal(await (await ada.download(room, copy)).text(), "plan");
+    assert.equal(await (await ada.download(room, copy, { preview: true })).text(), "small");
+  }
+});
+
+test("only its author removes a file, and its preview goes with it", async (t) => {
+  const { room, ada, bob } = await pair(t);
+  const files = await Promise.all([1, 2, 3].map(() => bob.upload(room, new Blob(["file"]), { preview: new Blob(["small"]) })));
+  const [kept, ...removed] = files;
+  const { seq } = await bob.publish(room, "look", { attachments: files });
+
+  const { basis } = await bob.client.roomInfo(room);
+  const params = { room, seq, attachment: kept.id, basis, data: "AAAA" };
+  await assert.rejects(ada.removeAttachment(room, seq, kept.id), { reason: "invalid_argument" });
+  await assert.rejects(ada.client.call("attachment_remove", params), { reason: "forbidden" });
+  await assert.rejects(bob.client.call("attachment_remove", { ...params, basis: 1 }), { reason: "basis_stale" });
+  await assert.rejects(removeAttachment(bob.client, room, seq, kept.id), { reason: "room_encrypted" });
+
+  await Promise.all(removed.map(({ id }) => bob.removeAttachment(room, seq, id)));
+  for (const reader of [ada, bob]) assert.deepEqual(await bodies(reader, room), [{ text: "look", attachments: [kept] }]);
+  for (const preview of [false, true]) await assert.rejects(ada.download(room, removed[0], { preview }), { reason: "attachment_unknown" });
+  assert.equal(await (await ada.download(room, kept)).text(), "file");
 });

@@ -1,4 +1,4 @@
-// The packs, installed outside the checkout: the examples of the README and the manual in Node.js, and the React hooks in Chromium.
+// The packs, installed outside the checkout: the examples of the README and the manual in Node.js, and the React hooks and components in Chromium.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
@@ -9,11 +9,10 @@ import { basename, join } from "node:path";
 import { before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { buildSync, transformSync } from "esbuild";
-import { chromium } from "playwright-core";
 import { startDev } from "../../../js/test/dev-server.js";
-import { bodies, folder, names, pair, server } from "./support.js";
+import { browser } from "./browser.js";
+import { bodies, folder, names, pair, server, until } from "./support.js";
 
-const FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"];
 const sdk = (path) => fileURLToPath(new URL(`../../../${path}`, import.meta.url));
 const run = (command, ...flags) => execFileSync(command, flags, { cwd: folder, encoding: "utf8", timeout: 120_000, stdio: ["ignore", "pipe", "inherit"] }).trim();
 
@@ -64,8 +63,7 @@ test("the hooks show an encrypted room, and send nothing before there is a devic
     response.writeHead(200, { "Content-Type": type }).end(content);
   });
   await once(site.listen(0, "127.0.0.1"), "listening");
-  const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: FLAGS });
-  t.after(() => browser.close().then(() => site.close()));
+  t.after(() => site.close());
 
   const [{ room, ada }, user, page] = [await pair(t), ...names("cy"), await browser.newPage()];
   await ada.publish(room, "old");
@@ -83,4 +81,56 @@ test("the hooks show an encrypted room, and send nothing before there is a devic
   await ada.erase(room, seq);
   const stored = await page.evaluate((room) => window.secure.sync(room).then(() => window.secure.localHistory(room)), room);
   assert.deepEqual(stored.map(({ body }) => body), ['"hi"']);
+});
+
+test("the components work in Vite's server and in its build without settings, also after an offline restart", async (t) => {
+  const vite = await import(new URL("../../../react/node_modules/vite/dist/node/index.js", import.meta.url));
+  copyFileSync(sdk("e2ee/js/test/components-page.js"), join(folder, "main.js"));
+  writeFileSync(join(folder, "index.html"), '<!doctype html><main style="height: 95vh"></main><script type="module" src="/main.js"></script>');
+  const address = { host: "127.0.0.1", port: 0 };
+  const config = { root: folder, logLevel: "error", server: { ...address, watch: null }, preview: address };
+  const { room, ada } = await pair(t);
+  const page = await browser.newPage();
+  page.setDefaultTimeout(120_000);
+  const click = (name) => page.getByRole("button", { name, exact: true }).click();
+  const shown = (text) => page.locator(".tc-message:not(.tc-pending)").filter({ hasText: text });
+
+  async function visit(site, query) {
+    await page.goto(`${site.resolvedUrls.local[0]}?${new URLSearchParams({ url: server.url, ...query })}`);
+    await page.waitForFunction(() => window.secure);
+  }
+
+  const development = await (await vite.createServer(config)).listen();
+  t.after(() => development.close());
+  await visit(development, { user: "developer" });
+
+  // The server has set it for this process.
+  process.env.NODE_ENV = "production";
+  await vite.build(config);
+  const built = await vite.preview(config);
+  t.after(() => built.close());
+  const [user, album] = names("cy", "album");
+  await visit(built, { user });
+  await ada.createRoom(album, { members: [user] });
+  await ada.addMember(room, user, { role: "moderator" });
+
+  await click(new RegExp(`^${room}`));
+  await page.getByText("3 members").waitFor();
+  await page.locator("[type=file]").setInputFiles({ name: "a.txt", mimeType: "text/plain", buffer: Buffer.from("plan") });
+  await page.locator(".tc-uploads li:not(:has(progress))").waitFor();
+  await page.locator("textarea").fill("@room Look");
+  await page.locator("textarea").press("Enter");
+  await until(t, ada.timeline(room), ({ messages }) => messages[0]?.mentioned);
+
+  await click("Forward a.txt");
+  await page.getByRole("dialog").getByRole("combobox").selectOption(album);
+  for (const name of ["Forward", "Dismiss", "Remove a.txt", "Remove"]) await click(name);
+  await shown("Look").filter({ hasNot: page.locator(".tc-file") }).waitFor();
+  const { messages } = await until(t, ada.timeline(album), ({ messages }) => messages.length > 0);
+  assert.equal(await (await ada.download(album, messages[0].body.attachments[0])).text(), "plan");
+
+  await page.evaluate(() => window.client.close());
+  await visit(built, { user, offline: true });
+  await click(new RegExp(`^${room}`));
+  await shown("Look").waitFor();
 });

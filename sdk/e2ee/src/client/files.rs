@@ -103,11 +103,15 @@ impl Encryption {
             json!({"room": room, "from": seq, "limit": 1, "current": true, "consistency": "linearizable"});
         let page: Page = self.client.call("history", &query).await?;
         let entry = page.messages.first().filter(|it| it.seq == seq).ok_or_else(unknown)?;
-        // The device would sign another user's text as its own.
-        if entry.author != self.client.connected().await?.user {
+        let Some(Ok(read)) = self.read(room, entry).await? else { return Err(unknown()) };
+
+        // The edit gives the text this user's signature.
+        let is_marked = read.forwarded_by.is_some() || (read.identity.is_some() && !read.approved);
+        if is_marked || entry.author != self.client.connected().await?.user {
             return Err(Error::Client(tigerchat_client::Failure::from(ErrorCode::Forbidden).into()));
         }
-        let Some(Ok(mut body)) = self.decrypt(room, entry).await? else { return Err(unknown()) };
+
+        let mut body = read.body;
         let file = Attachment::all_in(&body).into_iter().find(|it| it.id == id).ok_or_else(unknown)?;
 
         if let Value::Array(files) = &mut body["attachments"] {

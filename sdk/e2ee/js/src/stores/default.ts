@@ -24,11 +24,7 @@ async function inspect(label: string): Promise<Candidate> {
   }
 }
 
-/**
- * The stores that may be this login's, in the order in which to try them. The deployment may have had another address, and
- * release 0.1.2 named a store only after its user. The device refuses, without a change, a store that the server does not know.
- */
-export async function defaultStores(client: Client, signal?: AbortSignal): Promise<Store[]> {
+async function findStores(client: Client): Promise<{ known?: Store; others: Store[]; fresh: Store }> {
   const { user, tenant } = client;
   const address = addressOf(client);
   const prefix = `${user}\n${tenant}\n`;
@@ -41,10 +37,26 @@ export async function defaultStores(client: Client, signal?: AbortSignal): Promi
   const found = await Promise.all(labels.filter((label) => label === user || label.startsWith(prefix)).map(inspect)).catch(storeFailed);
 
   const candidates = found.filter((it) => it.hasDevice && (it.tenant ?? tenant) === tenant);
-  const known = candidates.find((it) => it.address === address);
-  if (known) return [known.store];
+  return { known: candidates.find((it) => it.address === address)?.store, others: candidates.map(({ store }) => store), fresh };
+}
+
+/**
+ * The stores that may be this login's, in the order in which to try them. The deployment may have had another address, and
+ * release 0.1.2 named a store only after its user. The device refuses, without a change, a store that the server does not know.
+ */
+export async function defaultStores(client: Client, signal?: AbortSignal): Promise<Store[]> {
+  const { known, others, fresh } = await findStores(client);
+  if (known) return [known];
 
   // Only the server can show whose they are.
   await client.call("whoami", {}, { signal });
-  return [...candidates.map(({ store }) => store), fresh];
+  return [...others, fresh];
+}
+
+/** The store that `encryption` has used for this client's login without the option `store`, as for `clearStore`. */
+export async function defaultStore(client: Client): Promise<Store> {
+  if (client.user === undefined || client.tenant === undefined) await client.call("whoami", {});
+
+  const { known, fresh } = await findStores(client);
+  return known ?? fresh;
 }

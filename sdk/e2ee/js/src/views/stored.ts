@@ -1,4 +1,4 @@
-// A timeline's last page from the device's store, for a client that has neither a connection nor a copy of that page.
+// The pages that a timeline shows without a connection.
 import type { Message, TimelineOptions } from "tigerchat";
 import type { Text } from "../stores/store.js";
 
@@ -22,4 +22,10 @@ export async function storedPage(newestFirst: AsyncIterable<Text>, { thread, rep
     else if (isListed) messages.push(toMessage(text, edits.get(text.seq)));
   }
   return messages.reverse();
+}
+
+/** The client's copy of a page may be ahead of the device, which cannot catch up without a connection. */
+export function upTo(cursor: number, messages: readonly Message[]): Message[] {
+  const known = messages.filter(({ seq }) => Number(seq) <= cursor);
+  return known.map((message) => (Number(message.edited?.seq) > cursor ? { ...message, edited: undefined } : message));
 }

@@ -5,7 +5,7 @@ import type { Draft, Outcome } from "../messages.js";
 import type { Port, PortEvent } from "../port.js";
 import type { Content, Texts } from "../texts.js";
 import { changesTexts, DecryptedView } from "./decrypted.js";
-import { storedPage } from "./stored.js";
+import { storedPage, upTo } from "./stored.js";
 
 function withText(content: Content): Content & { text: string } {
   const text = typeof content.body === "object" ? (content.body as { text?: Json } | null)?.text : content.body;
@@ -121,8 +121,9 @@ export class EncryptedTimeline extends DecryptedView<TimelineValue> {
     super.onEvent(event);
   }
 
-  protected async decrypt({ messages, status }: TimelineValue & ViewStatus): Promise<Partial<TimelineValue & ViewStatus>> {
+  protected async decrypt({ messages, status, cached }: TimelineValue & ViewStatus): Promise<Partial<TimelineValue & ViewStatus>> {
     this.#wasOffline = status === "loading" && (this.#wasOffline || this.#client.state.status !== "connected");
+    if (cached) return this.#decrypt(upTo(await this.port.run({ cursor: this.room }), messages));
     if (!this.#wasOffline || !this.port.pinned.has(this.room)) return this.#decrypt(messages);
 
     const { users } = this.#client.blockList.current;
