@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 use tigerchat_core::chat::Limits;
-use tigerchat_core::edge::{EdgeEvent, EdgeLimits};
+use tigerchat_core::edge::EdgeLimits;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::io::EdgeEvent;
 use tigerchat_core::shard::map::bucket_of;
 use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::PersonChange;
