@@ -121,15 +121,22 @@ export class Client extends Api {
 
     this.#deadlineMs = deadlineMs;
     this.#connection = new Connection(options);
+    const isStored = options.user !== undefined;
+    // The loss of a room, if the server reported it before the stored copies have loaded, would leave them in place.
+    if (isStored) this.#connection.hold();
+
     this.#calls = new Calls(this.#connection, deadlineMs);
     this.#storage = new Storage(store);
-    this.recent = new RecentViews(this.#storage, this.#connection, { limit: options.recentViews ?? RECENT_VIEWS, isStored: options.user !== undefined });
+    this.recent = new RecentViews(this.#storage, this.#connection, { limit: options.recentViews ?? RECENT_VIEWS, isStored });
     this.#outbox = new Outbox(this.#connection, this.#calls, {
       storage: this.#storage, limit: outboxLimit, pipeline,
       onChange: (change) => this.#events.emit("outbox", change),
       onWait: (wait) => this.#events.emit("waiting", wait),
       onFailures: () => this.#events.emit("failed_changed", undefined),
-      onLoaded: () => this.recent.update(),
+      onLoaded: () => {
+        this.recent.update();
+        this.#connection.release();
+      },
       storedEpoch: (room) => this.recent.epochOf(room),
     });
 

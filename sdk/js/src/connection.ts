@@ -75,6 +75,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push; to
   #edge: number;
   /** The link, also during its handshake. */
   #current?: Link;
+  #isHeld = false;
   #failures = 0;
   #failuresBeforeLogin = 0;
   #renewFailures = 0;
@@ -106,6 +107,17 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push; to
     this.#stopWake = onWake(() => this.#wake());
     // Deferred, so that the caller can add listeners first.
     queueMicrotask(() => this.#tokenRequest ?? this.#attempt());
+  }
+
+  /** Delays the first attempt until `release`. It must directly follow the constructor. */
+  hold(): void {
+    this.#isHeld = true;
+  }
+
+  release(): void {
+    if (!this.#isHeld) return;
+    this.#isHeld = false;
+    this.#attempt();
   }
 
   /** The server's time in Unix milliseconds. It is valid while connected, and does not depend on the device's clock. */
@@ -158,7 +170,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push; to
   #attempt(): void {
     clearTimeout(this.#retryTimer);
     this.#retryTimer = undefined;
-    if (this.state.status === "closed") return;
+    if (this.state.status === "closed" || this.#isHeld) return;
     this.#requestToken((token) => this.#open(token), (error) => this.#retry(error));
   }
 

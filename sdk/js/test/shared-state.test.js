@@ -8,10 +8,10 @@ const HOUR_MS = 3_600_000;
 const ENTRY = { id: "other", key: "01ba60d3380070008000000000000001", user: "ada", tenant: 1, method: "publish", params: { room: "r", body: "hi" } };
 
 /** A client whose store the test reads, and changes as another tab would. */
-function setUpStore(t, { entries = [], records = {} } = {}) {
+function setUpStore(t, { entries = [], records = {}, loading } = {}) {
   let listener;
   const load = async () => structuredClone(entries);
-  const clientRecords = { load: async () => records, put: async (key, json) => (records[key] = json), watch: (added) => void (listener = added) };
+  const clientRecords = { load: () => Promise.resolve(loading).then(() => records), put: async (key, json) => (records[key] = json), watch: (added) => void (listener = added) };
   const store = { ...memoryStore(), load, reload: load, clientRecords };
   return { ...setUp(t, { user: "ada", store }), entries, stored: () => Object.values(records).join(), announce: (key, value) => listener(key, JSON.stringify(value)) };
 }
@@ -43,6 +43,23 @@ test("a timeline shows the refusal of a message that two tabs held", async (t) =
   await settle();
   announce("failed/other", { user: "ada", entry: ENTRY, error: { code: 10006, name: "forbidden" }, order: 1 });
   assert.deepEqual(timeline.current.messages.map(({ status }) => status), ["failed"]);
+});
+
+test("lost access removes a copy from a store that loads slowly", async (t) => {
+  let finishLoading;
+  const loading = new Promise((resolve) => (finishLoading = resolve));
+  const { client, sockets, connect, advance, stored } = setUpStore(t, { records: copyOf("lost", 0), loading });
+  client.timeline("lost").watch(() => {});
+  client.setToken("newer");
+  await advance(2000);
+  const earlySockets = sockets.length;
+  finishLoading();
+  assert.equal(earlySockets, 0, "a refusal could arrive before the copy");
+
+  const socket = await connect();
+  await socket.take("history").refuse("banned");
+  await client.close();
+  assert.doesNotMatch(stored(), /secret/);
 });
 
 test("erasures, lost access and age remove the stored text of closed views", async (t) => {
