@@ -55,6 +55,21 @@ test("tabs share the golden store's views and failures, a retry, and a logout", 
   assert.deepEqual(found, { shown: ["sent", "failed", "pending"], failed: 0, status: "closed", entries: [], records: {} });
 });
 
+test("two tabs that retry one failed message at once queue it once", async () => {
+  const page = await openPage(browser, "..", "test/golden/indexed-db-records.json");
+  const found = await page.evaluate(async () => {
+    const socket = () => ({ send() {}, close() {} });
+    const openTab = () => new stores.Client({ url: "/", token: "t", user: "ada", store: stores.browserStore("ada"), socket });
+    const tabs = [openTab(), openTab()];
+    await Promise.all(tabs.map((tab) => new Promise((resolve) => tab.on("failed_changed", resolve))));
+
+    const ids = await Promise.all(tabs.map((tab) => tab.retry(tab.failed[0]!.entry.id)));
+    const retries = (await stores.browserStore("ada").load()).filter(({ replaces }) => replaces);
+    return { accepted: ids.filter(Boolean).length, stored: retries.length, failed: tabs.flatMap((tab) => tab.failed) };
+  });
+  assert.deepEqual(found, { accepted: 1, stored: 1, failed: [] });
+});
+
 test("a tab shows the pending message of another tab, and cancels it in both", async () => {
   const page = await openPage(browser, "..");
   const found = await page.evaluate(async () => {

@@ -82,6 +82,17 @@ export function browserStore(name: string): OutboxStore {
 
     add: (entry) => transact((pending) => pending.add(entry)),
 
+    addRetry: (entry) =>
+      transact((pending, done, give) => {
+        const mark: Done = { id: `retried/${entry.replaces}` };
+        then(done.index("id").count(mark.id), (count) => {
+          if (count > 0) return give(false);
+          done.add(mark);
+          pending.add(entry);
+          give(true);
+        });
+      }),
+
     claimEntry: (id, owner) =>
       transact((pending) => {
         then(pending.index("id").openCursor(id), (cursor) => {

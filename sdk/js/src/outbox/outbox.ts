@@ -8,7 +8,7 @@ import { makeKey } from "../keys.js";
 import { isForeign } from "../owner.js";
 import type { Committed, Params, Result, U64 } from "../protocol.js";
 import type { Storage } from "../storage.js";
-import { Failures } from "./failures.js";
+import { Failures, isCancellation } from "./failures.js";
 import { type Item, Lane, type LaneContext } from "./lane.js";
 import type { OutboxEntry, WriteMethod } from "./store.js";
 import { OtherTabs, TAB_NOTICE_KEY, type TabNotice } from "./tabs.js";
@@ -136,8 +136,9 @@ export class Outbox {
       item.toHeadOn = toHeadOn;
       item.awaited = awaited;
       item.settle = (outcome) => (outcome instanceof Error ? reject(outcome) : resolve(outcome));
-      this.#storage.run((store) => store.add(entry)).then(
-        () => {
+      this.#storage.run<boolean | void>((store) => (failed && store.addRetry?.(entry)) ?? store.add(entry)).then(
+        (isAdded) => {
+          if (failed && isAdded === false) return this.#release(item, cancelledError());
           this.#announce({ type: "queued", entry });
           this.#onStored(item, onQueued);
         },
@@ -159,6 +160,11 @@ export class Outbox {
     this.#retrying.add(id);
     try {
       return await this.queue(method, { ...params, expect_seq: undefined, epoch: namesEntry(params) ? params.epoch : undefined }, entry);
+    } catch (error) {
+      if (!isCancellation(error as TigerChatError)) throw error;
+      // Another tab has retried it first.
+      this.failures.forget(id);
+      return undefined;
     } finally {
       this.#retrying.delete(id);
     }

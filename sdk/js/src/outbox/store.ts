@@ -42,6 +42,8 @@ export interface OutboxStore {
   remove(id: string): Promise<void>;
   /** Durably gives an entry from before the first connection its owner, unless it has another. The entry keeps its place. */
   claimEntry?(id: string, owner: Pick<OutboxEntry, "user" | "tenant">): Promise<void>;
+  /** For a store that clients share: atomically adds the entry unless one with the same `replaces` was added before, and returns whether it did. */
+  addRetry?(entry: OutboxEntry): Promise<boolean>;
   /** For a store that clients share: its entries now, oldest first. The caller already has those with the `known` ids. */
   reload?(known: ReadonlySet<string>): Promise<OutboxEntry[]>;
   /** For a store that clients share: atomically removes the entry unless another client may have sent it, and returns whether it did. */
