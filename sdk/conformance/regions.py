@@ -4,7 +4,7 @@ import contextlib
 import re
 import subprocess
 
-from cluster import BINARY, Access
+from cluster import BINARY, Access, wait_until
 
 
 class Region(Access, contextlib.AbstractContextManager):
@@ -20,6 +20,8 @@ class Region(Access, contextlib.AbstractContextManager):
     def wait(self):
         addresses = (re.search(r"http://[\w.]+:(\d+)", line) for line in self.process.stdout)
         self.port = int(next(filter(None, addresses))[1])
+        # On a loaded machine, `dev` prints its address before the shard's last upgrade.
+        wait_until("the shard is upgraded", lambda: "attention" in self.call("status")["features"])
 
     def rpc_port(self):
         return self.port

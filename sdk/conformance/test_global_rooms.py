@@ -30,11 +30,20 @@ class GlobalRoom:
     def merge(self):
         self.eu.carry(self.name, self.us)
         self.us.carry(self.name, self.eu)
+        self.raise_floor()
+
+    def raise_floor(self):
+        """The test writes on other connections, so without this the driver's next page could lack those writes."""
+        self.driver.call("history", room=self.name, limit=1, consistency="linearizable")
 
     def device(self, method, **params):
         return self.eu.call(method, bearer=f"demo:{self.user}", **params)
 
+    def info(self):
+        return self.device("room_info", room=self.name, consistency="linearizable")
+
     def timeline(self, **options):
+        self.raise_floor()
         timeline = Timeline(self.driver, self.device, self.name, **options)
         timeline.wait(lambda value: value["status"] == "ready")
         return timeline
@@ -126,9 +135,9 @@ def test_marker_covers_a_late_message(room):
     room.merge()
     timeline = room.timeline()
     expect(timeline, "Ab")
-    assert room.device("room_info", room=room.name)["unread"] == 2
+    assert room.info()["unread"] == 2
     timeline.do("view_read")
-    wait_until("both are read", lambda: room.device("room_info", room=room.name)["unread"] == 0)
+    wait_until("both are read", lambda: room.info()["unread"] == 0)
 
 
 def test_retention_that_leaves_only_late_messages(room):
@@ -138,7 +147,8 @@ def test_retention_that_leaves_only_late_messages(room):
     timeline = room.timeline(page_size=1)
     expect(timeline, [long])
     room.merge()
-    wait_until("it has expired", lambda: room.device("room_info", room=room.name)["first"] == "5")
+    wait_until("it has expired", lambda: room.info()["first"] == "5")
+    room.raise_floor()
     room.proxy.disconnect()
     room.proxy.heal()
     expect(timeline, [late])

@@ -16,6 +16,7 @@ def react(cluster, room):
     cluster.publish(room, "a", "b", "c")
     for name in ("bob", "cy"):
         cluster.call("member_set", room=room, key=new_key(), user=name)
+    cluster.settle()
 
     return lambda user, emoji="👍", seq=LAST, **more: cluster.call(
         "react", bearer=token(user), room=room, key=new_key(), seq=seq, emoji=emoji, **more

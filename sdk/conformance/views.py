@@ -64,7 +64,7 @@ class View:
 
     def ready(self):
         value = self.do("view_get")
-        assert value["status"] == "ready" and not value.get("cached"), value
+        assert value["status"] == "ready" and not value.get("cached"), repr(value)
         return value
 
     def loaded(self):
@@ -73,7 +73,8 @@ class View:
     def wait(self, condition):
         def check():
             value = self.do("view_get")
-            assert condition(value), value
+            # pytest shortens a message that is not a string.
+            assert condition(value), repr(value)
             return value
 
         return eventually(check)
@@ -108,8 +109,8 @@ class Timeline(View):
     def assert_unique(self):
         messages = self.do("view_get").get("messages") or []
         positions = [seq for message in messages if (seq := int(message.get("seq") or 0))]
-        assert len({message["id"] for message in messages}) == len(messages), messages
-        assert len(set(positions)) == len(positions), messages
+        assert len({message["id"] for message in messages}) == len(messages), repr(messages)
+        assert len(set(positions)) == len(positions), repr(messages)
 
     def load_newest(self):
         """Pages to the newest message, and then back while a page surely fits."""

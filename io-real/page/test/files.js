@@ -22,4 +22,4 @@ export function give(page, how, name, type, buffer) {
 }
 
 export const uploaded = (page, count) => page.locator(".tc-uploads li:not(:has(progress))").nth(count - 1).waitFor();
-export const widthOf = (row, index = 0) => row.locator(".tc-file").nth(index).locator("img").evaluate((image) => image.naturalWidth);
+export const widthOf = (row, index = 0) => row.locator(".tc-file").nth(index).locator("img").evaluate((image) => image.decode().then(() => image.naturalWidth));

@@ -17,6 +17,7 @@ test("a display name, a mention and a read receipt reach the other user", async 
   await button(ada, /^launch/).click();
   await ada.getByText("Private room · 2 members").waitFor();
   await ada.locator(".tc-main textarea").fill("Ready, @rob");
+  await button(ada.locator(".tc-composer"), /Robert/).waitFor();
   await picture(ada, "suggestion");
   for (const key of ["Tab", "Enter"]) await ada.keyboard.press(key);
   await message(ada, "Ready, @bob").waitFor();
@@ -36,7 +37,7 @@ test("a user is reported, blocked and unblocked", async (t) => {
   await cy.getByLabel("Reason").fill("spam");
   await button(cy.getByRole("dialog"), "Report").click();
   await cy.getByText("Your report was sent").waitFor();
-  const { body } = (await site.rpc("app", "history", { room: "@reports" }, "demo-server")).messages.at(-1);
+  const { body } = (await site.rpc("app", "history", { room: "@reports", consistency: "linearizable" }, "demo-server")).messages.at(-1);
   assert.deepEqual([body.author, body.reason], ["eve", "spam"]);
 
   await button(cy, "Block eve").click();

@@ -79,7 +79,7 @@ test("a search marks its matches, pages, and jumps to an old message and into a 
     const y = await page.evaluate(() => document.activeElement.getBoundingClientRect().y);
     assert.deepEqual([await page.locator("h1").textContent(), y > 0 && y < page.viewportSize().height], ["zoo", true]);
   }
-  assert.equal((await own.rpc("ada", "room_info", { room: "zoo" })).unread, 112, "a jump marks nothing as read");
+  assert.equal((await own.rpc("ada", "room_info", { room: "zoo", consistency: "linearizable" })).unread, 112, "a jump marks nothing as read");
   await picture(page, "search-jump");
 });
 

@@ -76,7 +76,7 @@ for (const [room, token] of [["signed", tokenOf("ada", 2000)], ["opaque", "demo:
     state.losesMessages = false;
     render(token);
     await shows("ada|ready|ada sent");
-    assert.equal((await admin.history(room, { current: true })).messages.length, 1);
+    assert.equal((await admin.history(room, { current: true, consistency: "linearizable" })).messages.length, 1);
   });
 }
 
@@ -92,7 +92,7 @@ test("another user gets another client, and without a token there is none", asyn
   await state.client!.flush();
   render("");
   await shows("connecting|loading|");
-  assert.deepEqual([state.client, (await admin.history("users", { current: true })).messages], [undefined, []]);
+  assert.deepEqual([state.client, (await admin.history("users", { current: true, consistency: "linearizable" })).messages], [undefined, []]);
 });
 
 test("a screen follows the room, its members and the failed messages", async (t) => {

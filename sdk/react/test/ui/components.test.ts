@@ -93,7 +93,7 @@ test("a list opens at the first unread message, keeps its place while pages load
     await page.waitForFunction((height) => document.querySelector(".tc-log")!.scrollHeight > height + 1000, height);
     assert.ok(Math.abs((await restingTop(text)) - top) < 2, key);
   }
-  assert.equal(await button(page, "long, private, 80 unread").count(), 1);
+  await button(page, "long, private, 80 unread").waitFor();
 
   await type(page, "from the middle");
   await message(page, "from the middle").waitFor();

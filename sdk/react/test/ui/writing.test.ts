@@ -95,5 +95,5 @@ test("links and names in other scripts stay whole, and code mentions nobody", as
 
   assert.deepEqual(await page.locator(".tc-text a").allTextContents(), links);
   assert.deepEqual(await page.locator(".tc-mention").allTextContents(), ["@सीता"]);
-  assert.equal((await rpc("bob", "room_info", { room: "eve" })).first_mention, undefined);
+  assert.equal((await rpc("bob", "room_info", { room: "eve", consistency: "linearizable" })).first_mention, undefined);
 });
