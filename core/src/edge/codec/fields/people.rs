@@ -89,6 +89,9 @@ fn profile<F: Fields + ?Sized>(out: &mut F, field: &str, user: &ShownUser<'_>) -
 
 fn devices<F: Fields + ?Sized>(out: &mut F, (user, item): (&str, &[u8])) {
     out.text("user", user);
+    if fields(item).next().is_some_and(<[u8]>::is_empty) {
+        out.flag("had_devices", true);
+    }
     out.objects(
         "devices",
         ListedDevice::all(item),
