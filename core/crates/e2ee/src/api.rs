@@ -21,6 +21,8 @@ pub struct Options {
     pub new_identity: bool,
     /// Holds sending until [`Command::Approve`] has answered each [`Event::Approval`].
     pub approval: bool,
+    /// Neither asks for missed texts nor supplies any.
+    pub without_resending: bool,
     /// The bytes of a handshake, for a server whose limit for bodies is below the default.
     pub part_bytes: Option<usize>,
     /// Where the client connects. At another address than the store's last, the server must have its device or its messages.
@@ -68,12 +70,14 @@ pub enum Command {
     /// Once the device is registered, gives its `device` id, the `recovery_key`, the `pending` drafts and the pinned `rooms`.
     /// `outstanding` is true if it is offline, or a shard is down, so that some rooms may not know of it.
     Describe,
-    /// Gives the position of the entry.
+    /// Gives the position of the entry, and in `left_out` the members who had no device in the group, if there were any.
     Send(Draft),
     /// Takes back the draft of this command, unless it may have been sent. Gives whether it did.
     Cancel(String),
     /// Reads a room up to the entry with this sequence and time, or else to its head.
     Sync(String, Option<(u64, String)>),
+    /// Reads a room to its head. The device then asks for all texts that it lacks, and reports answers as [`Event::Imported`].
+    AskAgain(String),
     /// Answers the [`Event::Approval`] of a room.
     Approve(String, Vec<Reader>, bool),
     /// Gives each known [`Identity`](crate::Identity) of a user, or else the pending identities of all users.
@@ -208,6 +212,9 @@ pub struct Text {
     pub approved: bool,
     /// The user whose device has supplied it without the author's signature.
     pub forwarded_by: Option<String>,
+    /// The ids of this device's records of whom it was meant for. Without them, only the user's own devices can ask for it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub audiences: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

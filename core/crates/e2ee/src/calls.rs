@@ -19,6 +19,7 @@ pub(crate) enum Lane {
     Reading(String),
     Planning(String),
     Writing(String),
+    Resending(String),
 }
 
 struct Pending {

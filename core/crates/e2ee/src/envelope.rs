@@ -16,6 +16,8 @@ pub const PART: u8 = 1;
 pub const COMMIT: u8 = 2;
 pub const JOIN: u8 = 3;
 pub const REVOKE: u8 = 4;
+pub const ASK: u8 = 5;
+pub const ANSWER: u8 = 6;
 
 pub const PART_BYTES: usize = 12_000;
 /// The type, the basis and the number of parts.

@@ -7,6 +7,8 @@
 #![forbid(unsafe_code)]
 
 mod account;
+#[doc(hidden)]
+pub mod answers;
 mod api;
 mod archive;
 mod calls;
@@ -23,6 +25,7 @@ pub mod identity;
 mod json;
 mod room;
 mod sending;
+mod spans;
 mod storage;
 mod trust;
 

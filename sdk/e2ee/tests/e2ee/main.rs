@@ -8,6 +8,8 @@ mod hiding;
 mod listing;
 mod mls;
 mod owners;
+mod resending;
+mod resending_guards;
 mod scenarios;
 mod sending;
 mod server;

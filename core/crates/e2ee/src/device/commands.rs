@@ -60,6 +60,7 @@ impl<C: Crypto> Device<C> {
                 cx.done_once(id, Ok(is_cancelled.into()));
             }
             Command::Sync(room, until) => self.with_room(&room, |room, cx| room.sync(cx, id, until)),
+            Command::AskAgain(room) => self.with_room(&room, |room, cx| room.ask_again(cx, id)),
             Command::Approve(room, readers, is_approved) => {
                 cx.done(id, Ok(Value::Null));
                 self.with_room(&room, |room, cx| room.on_approval(cx, &readers, is_approved));

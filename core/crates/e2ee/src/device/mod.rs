@@ -130,6 +130,7 @@ impl<C: Crypto> Device<C> {
             (Input::Reply(id, outcome), _) => self.on_reply(id, outcome),
             (Input::Texts(id, texts), _) => {
                 self.rooms.values_mut().for_each(|room| room.on_tail(&mut self.cx, id, &texts));
+                self.rooms.values_mut().for_each(|room| room.on_resending_texts(&mut self.cx, id, &texts));
             }
             // The listing that follows the check has these changes too.
             (Input::Entry(..) | Input::Changed(..), _) if !self.owner.is_passed() => {}
@@ -229,6 +230,7 @@ impl<C: Crypto> Device<C> {
                 }
                 self.with_room(&room, |room, cx| room.on_read(cx, &call, outcome));
             }
+            Lane::Resending(room) => self.with_room(&room, |room, cx| room.on_resending_reply(cx, outcome)),
             Lane::Planning(room) => self.with_room(&room, |room, cx| room.on_planned(cx, &call, outcome)),
             Lane::Writing(room) => self.with_room(&room, |room, cx| room.on_written(cx, &call, outcome)),
         }

@@ -38,6 +38,7 @@ impl<C: Crypto> Room<C> {
     pub(super) fn on_handshake(&mut self, cx: &mut Context<C>, entry: &Value) {
         let (author, data) = (entry.text("author"), entry["body"].bytes("data"));
         if entry["body"]["fence"] != true {
+            self.on_resending_entry(cx, entry, &data);
             if data.first() == Some(&PART) {
                 self.parts.push(Part {
                     author: author.into(),

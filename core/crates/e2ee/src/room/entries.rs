@@ -14,15 +14,25 @@ use crate::identity::Credential;
 use crate::json::Members as _;
 
 /// A body with the identity key that has signed it.
-struct Content {
-    body: String,
-    identity: Option<String>,
+pub(super) struct Content {
+    pub(super) body: String,
+    pub(super) identity: Option<String>,
+    pub(super) audiences: Vec<String>,
 }
 
 impl Content {
-    fn of(signed: Signed<Vec<u8>>) -> Option<Self> {
+    fn of(signed: Signed<Vec<u8>>, audiences: Vec<String>) -> Option<Self> {
         let body = String::from_utf8(signed.content).ok().filter(|it| is_body(it))?;
-        Some(Self { body, identity: Credential::parse(&signed.sender).map(|it| hex(it.identity)) })
+        Some(Self { body, identity: Credential::parse(&signed.sender).map(|it| hex(it.identity)), audiences })
+    }
+}
+
+/// The sequence of the message that an entry is or edits.
+pub(super) fn message_of(entry: &Value) -> Option<u64> {
+    match entry.number("kind") {
+        MESSAGE => Some(entry.number("seq")),
+        EDIT => Some(entry.number("parent")),
+        _ => None,
     }
 }
 
@@ -64,10 +74,11 @@ impl<C: Crypto> Room<C> {
             self.state.time = entry.number("time");
         }
         match entry.number("kind") {
-            ERASURE => cx
-                .out
-                .writes
-                .push(Write::Erase { room: self.name.clone(), seq: entry["body"].number("erased") }),
+            ERASURE => {
+                let erased = entry["body"].number("erased");
+                cx.out.writes.push(Write::Erase { room: self.name.clone(), seq: erased });
+                self.resending.on_erasure(erased);
+            }
             _ if is_doubted => {}
             MESSAGE | EDIT => self.on_text(cx, entry),
             MEMBER => self.pass_fence(cx, seq),
@@ -87,33 +98,39 @@ impl<C: Crypto> Room<C> {
             return;
         }
 
-        let content = match own {
-            Some(body) => Ok(Content { body, identity: cx.own_identity() }),
-            None => self.decrypt(cx, entry),
-        };
-        let unreadable = content.as_ref().err().copied();
-        if unreadable == Some(Unreadable::BeforeJoin) {
-            return;
+        let mut text = self.empty_text(entry);
+        match own.map_or_else(|| self.decrypt(cx, entry), Ok) {
+            Ok(Content { body, identity, audiences }) => {
+                let approved = identity.as_ref().is_some_and(|it| cx.is_approved(&text.author, it));
+                text = Text { body: Some(body), identity, approved, audiences, ..text };
+                self.keep_audiences(&text);
+            }
+            Err(Unreadable::BeforeJoin) => return self.miss_text(text.seq),
+            Err(Unreadable::MissedKeys) => {
+                self.miss_text(text.seq);
+                text.unreadable = Some(Unreadable::MissedKeys);
+            }
+            Err(Unreadable::Invalid) => text.unreadable = Some(Unreadable::Invalid),
         }
-
-        let seq = entry.number("seq");
-        let parent = entry.number("parent");
-        let author = entry.text("author");
-        let identity = content.as_ref().ok().and_then(|it| it.identity.clone());
-        let text = Text {
-            room: self.name.clone(),
-            seq,
-            message: if entry["kind"] == EDIT { parent } else { seq },
-            parent,
-            author: author.into(),
-            time: entry.text("time").into(),
-            body: content.ok().map(|it| it.body),
-            unreadable,
-            approved: identity.as_ref().is_some_and(|it| cx.is_approved(author, it)),
-            identity,
-            forwarded_by: None,
-        };
         cx.out.writes.push(Write::Text { text });
+    }
+
+    /// What the entry of a message or an edit says about its text.
+    pub(super) fn empty_text(&self, entry: &Value) -> Text {
+        Text {
+            room: self.name.clone(),
+            seq: entry.number("seq"),
+            message: message_of(entry).expect("the caller has checked its kind"),
+            parent: entry.number("parent"),
+            author: entry.text("author").into(),
+            time: entry.text("time").into(),
+            body: None,
+            unreadable: None,
+            identity: None,
+            approved: false,
+            forwarded_by: None,
+            audiences: Vec::new(),
+        }
     }
 
     fn decrypt(&mut self, cx: &mut Context<C>, entry: &Value) -> Result<Content, Unreadable> {
@@ -123,7 +140,7 @@ impl<C: Crypto> Room<C> {
         }
         match (self.group(&mut cx.crypto).map(|it| it.decrypt(&message)), self.state.standing) {
             (Some(Ok(signed)), _) if is_bound(&signed, entry) => {
-                Content::of(signed).ok_or(Unreadable::Invalid)
+                Content::of(signed, self.audiences_of_received(&mut cx.crypto)).ok_or(Unreadable::Invalid)
             }
             (Some(Err(Rejection::NotForUs)), _) if entry["author"] == *cx.keys.user => {
                 self.state.allowance = 0;

@@ -138,6 +138,7 @@ impl<C: Crypto> Room<C> {
             self.hiding.texts.insert(name, HiddenText { text: text.clone(), day });
         }
         self.drop_texts(cx, tail.from);
+        self.doubt_texts();
         self.begin_review();
 
         for (id, error) in std::mem::take(&mut self.hiding.refused) {

@@ -12,6 +12,7 @@ mod outbox;
 mod planning;
 mod readers;
 mod reading;
+mod resending;
 mod sent_keys;
 mod slow_mode;
 mod writing;
@@ -27,6 +28,7 @@ use self::import::Import;
 use self::outbox::Item;
 use self::planning::Planning;
 use self::reading::Reading;
+use self::resending::Resending;
 use self::sent_keys::SentKey;
 use self::writing::{Handshake, Writing};
 use crate::api::Write;
@@ -102,6 +104,7 @@ pub(crate) struct Room<C: Crypto> {
     readers: Stored<BTreeMap<String, bool>>,
     awaits_approval: bool,
     hiding: Hiding,
+    resending: Resending,
     /// The commands that wait to learn whether the room may be forgotten.
     forgetting: Vec<String>,
     reading: Reading,
@@ -126,6 +129,7 @@ impl<C: Crypto> Room<C> {
             readers: Stored::load(records, key("readers")),
             awaits_approval: false,
             hiding: Hiding::load(records, &prefix),
+            resending: Resending::load(records, &prefix),
             forgetting: Vec::new(),
             reading: Reading::default(),
             planning: Planning::default(),
@@ -155,6 +159,7 @@ impl<C: Crypto> Room<C> {
         self.slots.iter_mut().for_each(|it| it.save(writes));
         self.parts.save(writes);
         self.hiding.save(writes);
+        self.resending.save(writes);
         self.outbox.save(writes);
         self.sent_keys.save(writes);
         self.handshake.save(writes);
@@ -170,6 +175,7 @@ impl<C: Crypto> Room<C> {
         self.limit_update_time(cx.now);
         self.poll_writing(cx);
         self.poll_reading(cx);
+        self.poll_resending(cx);
     }
 
     pub(crate) fn on_connected(&mut self) {

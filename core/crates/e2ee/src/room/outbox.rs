@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Room;
-use super::entries::is_body;
+use super::entries::{Content, is_body};
+use super::resending::Recipients;
 use crate::api::{Draft, Event};
 use crate::context::Context;
 use crate::crypto::{Crypto, Group as _};
@@ -29,6 +30,9 @@ pub(super) struct Item {
     pub(super) epoch: u64,
     /// The members of its command, once it is encrypted.
     pub(super) call: Option<Value>,
+    /// Whom its ciphertext is for.
+    #[serde(default)]
+    recipients: Recipients,
 }
 
 impl Item {
@@ -75,10 +79,13 @@ impl Item {
     }
 }
 
-fn position_of(entry: &Value) -> Value {
+fn position_of(entry: &Value, recipients: &Recipients) -> Value {
     let mut position = json!({"duplicate": false});
     for name in ["seq", "epoch", "op", "shard", "index", "time", "chain"] {
         position[name] = entry[name].clone();
+    }
+    if !recipients.left_out.is_empty() {
+        position["left_out"] = json!(recipients.left_out);
     }
     position
 }
@@ -100,7 +107,7 @@ impl<C: Crypto> Room<C> {
             if epoch == 0 {
                 self.refresh(cx);
             }
-            let item = Item { id, draft, options, epoch, call: None };
+            let item = Item { id, draft, options, epoch, call: None, recipients: Recipients::default() };
             cx.emit(item.queued());
             self.outbox.push(item);
         }
@@ -140,7 +147,9 @@ impl<C: Crypto> Room<C> {
         }
         mentions.into_iter().for_each(|users| call["mentions"] = users.into());
         attachments.into_iter().for_each(|ids| call["attachments"] = ids.into());
+        let recipients = self.recipients(&mut cx.crypto);
         let item = self.outbox.first_mut().expect("it was just read");
+        item.recipients = recipients;
         (item.epoch, item.call) = (epoch, Some(call));
         self.writing.slow_mode.is_first_attempt = true;
         self.poll_ciphertext(cx);
@@ -152,7 +161,7 @@ impl<C: Crypto> Room<C> {
         match &self.writing.reply {
             // Its entry has expired, or is out of reach.
             Some(reply) if self.state.is_out || reply.number("seq") <= self.state.seq => {
-                self.finish_draft(cx, Ok(position_of(reply)));
+                self.finish_draft(cx, Ok(position_of(reply, &item.recipients)));
                 return false;
             }
             // The log comes first, because the server forgets keys after a day.
@@ -168,7 +177,7 @@ impl<C: Crypto> Room<C> {
     }
 
     /// If the entry is that of a draft, ends the draft and returns its body. A sender cannot decrypt its own message.
-    pub(super) fn take_sent(&mut self, cx: &mut Context<C>, entry: &Value) -> Option<String> {
+    pub(super) fn take_sent(&mut self, cx: &mut Context<C>, entry: &Value) -> Option<Content> {
         let basis = if entry["erased"] == true { self.state.basis } else { entry["body"].number("basis") };
         let is_it = |it: &Item| {
             let keys = [it.key(basis), it.key(it.call.as_ref().map_or(basis, |call| call.number("basis")))];
@@ -182,18 +191,27 @@ impl<C: Crypto> Room<C> {
                 && (it.kind(), it.draft.parent) == (entry.number("kind"), entry.number("parent"))
                 && keys.iter().any(|key| entry["key"] == entry_key(key))
         };
-        let item = (entry["author"] == *cx.keys.user).then(|| self.outbox.take(&is_it))??;
+        let mut item = (entry["author"] == *cx.keys.user).then(|| self.outbox.take(&is_it))??;
         if item.call.as_ref().is_none_or(|call| call["body"] != entry["body"]) {
             // The store was restored, and does not know which key was used.
             self.state.allowance = 0;
         }
+        if item.call.as_ref().is_none_or(|call| call.number("basis") != basis) {
+            let audiences =
+                if self.is_current() { self.audiences_of_received(&mut cx.crypto) } else { Vec::new() };
+            item.recipients = Recipients { audiences, left_out: Vec::new() };
+        }
         if item.call.is_some() {
             self.end_write(cx);
         }
-        let position = position_of(entry);
+        let position = position_of(entry, &item.recipients);
         self.remember_key(cx, &item, &position);
         cx.done_once(item.id, Ok(position));
-        item.draft.body
+        Some(Content {
+            body: item.draft.body?,
+            identity: cx.own_identity(),
+            audiences: item.recipients.audiences,
+        })
     }
 
     pub(super) fn discard_ciphertext(&mut self, cx: &mut Context<C>) {

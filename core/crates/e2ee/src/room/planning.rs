@@ -129,6 +129,8 @@ impl<C: Crypto> Room<C> {
                     );
                 } else if !self.planning.users.contains(&cx.keys.user) {
                     self.give_up(cx, &Cause::NotMember.into());
+                } else {
+                    self.note_members(self.planning.users.clone());
                 }
             }
             ("devices", Ok(page)) => self.on_devices(cx, page.list("users")),

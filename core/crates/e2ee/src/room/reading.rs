@@ -55,7 +55,7 @@ impl<C: Crypto> Room<C> {
         Lane::Reading(self.name.clone())
     }
 
-    fn is_located(&self, cx: &Context<C>) -> bool {
+    pub(super) fn is_located(&self, cx: &Context<C>) -> bool {
         self.reading.is_described && self.state.cluster == cx.cluster
     }
 
@@ -161,6 +161,7 @@ impl<C: Crypto> Room<C> {
             *seq > self.state.seq || time.parse().is_ok_and(|it: u64| it <= self.state.time)
         };
         let seq = until.filter(fits).map(|(seq, _)| seq);
+        seq.into_iter().for_each(|it| self.want_page(it));
         match seq {
             Some(seq) => self.on_changed(cx, Some(seq)),
             None => self.refresh(cx),
@@ -244,6 +245,7 @@ impl<C: Crypto> Room<C> {
             }
             self.forget_group(cx);
             self.readers.clear();
+            self.reset_resending(cx, info.number("first_joined"));
             let time = info.number("first_joined").max(cx.keys.registered.saturating_sub(CLOCK_MARGIN));
             let State { must_ask, revocations, .. } = std::mem::take(&mut *self.state);
             *self.state =
@@ -280,9 +282,14 @@ impl<C: Crypto> Room<C> {
                 // Its Welcome may have expired.
                 self.state.must_ask |= next == first;
             }
+            self.skip_texts(last);
             return self.skip_to(cx, last);
         }
-        self.state.first = self.state.first.min(first);
+        self.repeat_asks(cx);
+        if first < self.state.first {
+            self.state.first = first;
+            self.doubt_texts();
+        }
         let forked_at = self.state.forked_at.unwrap_or(u64::MAX).min(self.state.seq).min(next);
         self.state.forked_at = Some(forked_at);
         if !is_intact {
@@ -311,6 +318,7 @@ impl<C: Crypto> Room<C> {
     fn expire(&mut self, cx: &mut Context<C>, first: u64) {
         if first > self.state.first {
             self.state.first = first;
+            self.resending.expire(first);
             cx.out.writes.push(Write::Drop { room: self.name.clone(), from: 1, to: first - 1 });
         }
         self.expire_import(first);

@@ -108,10 +108,10 @@ impl<C: Crypto> Room<C> {
         {
             self.begin_handshake(hex(&cx.crypto.random()[..16]), &[[&[REVOKE], &revocation[..]].concat()]);
         } else if !self.is_current() {
-            self.choose_outside(cx, has_draft);
+            self.choose_outside(cx, has_draft || self.must_compare_to_supply(cx.now));
         } else if has_draft && self.may_encrypt(cx.now) {
             self.encrypt(cx);
-        } else if has_draft || self.is_update_due(cx.now) {
+        } else if has_draft || self.is_update_due(cx.now) || self.must_compare_to_supply(cx.now) {
             self.plan(cx);
         } else if !self.state.joins.is_empty() {
             let span = (ANSWER_PER_READER * (1 + self.readers.len() as u64)).min(ANSWER_MAX);

@@ -1,0 +1,199 @@
+//! Asking for missed texts, among honest parties.
+
+use data_encoding::BASE64;
+use serde_json::json;
+use tigerchat_e2ee_core::envelope::{ANSWER, ASK};
+use tigerchat_e2ee_core::{BODY_MAX, Command, Draft, Options};
+use tigerchat_e2ee_scenarios::{ModelCrypto, Suite};
+
+use crate::bed::{ADA, BOB, Bed, OpenMls, ROOM, team};
+
+pub(crate) const CY: usize = 2;
+pub(crate) const DAY: u64 = 86_400_000;
+
+/// ada, bob and cy are in the group of [`ROOM`].
+pub(crate) fn trio<S: Suite>(suite: S) -> Bed<S> {
+    let mut bed = team(suite);
+    bed.add("cy");
+    bed.backend("member_set", json!({"room": ROOM, "user": "cy", "role": "member"}));
+    bed.run(ADA, Command::Send(Draft { room: ROOM.into(), ..Draft::default() })).unwrap();
+    bed
+}
+
+/// Stops a device, and takes its groups away.
+pub(crate) fn lose_keys(bed: &mut Bed<impl Suite>, app: usize) {
+    bed.stop(app);
+    bed.apps[app].store.records.retain(|key, _| !key.contains("/group"));
+}
+
+/// The data of the room's handshakes of one type.
+pub(crate) fn handshakes(bed: &Bed<impl Suite>, kind: u8) -> Vec<Vec<u8>> {
+    let encoded = bed.server.rooms[ROOM].entries.iter().filter_map(|it| it["body"]["data"].as_str());
+    encoded.map(|it| BASE64.decode(it.as_bytes()).unwrap()).filter(|it| it.first() == Some(&kind)).collect()
+}
+
+#[test]
+fn a_kept_message_is_read_although_its_welcome_has_expired() {
+    let mut bed = team(OpenMls);
+    bed.stop(BOB);
+    bed.send(ADA, ROOM, "expired");
+    let kept = bed.send(ADA, ROOM, "kept");
+    bed.room(ROOM).first = kept;
+
+    bed.start(BOB);
+    assert_eq!(bed.read(BOB, ROOM), ["kept"]);
+    assert_eq!(bed.text(BOB, ROOM, kept), bed.text(ADA, ROOM, kept));
+    assert!(!bed.apps[BOB].store.records.keys().any(|it| it.contains("/ask/")), "the ask's key is deleted");
+}
+
+#[test]
+fn a_device_that_a_restore_has_lost_reads_what_was_sent_before_its_return() {
+    let mut bed = team(ModelCrypto::new(1));
+    let backup = bed.server.clone();
+    let phone = bed.add_sibling(BOB);
+    bed.create_room("other", &["ada", "bob"]);
+    bed.send(ADA, "other", "uses a key package");
+    bed.stop(BOB);
+    bed.stop(phone);
+
+    bed.restore(&backup);
+    bed.send(ADA, ROOM, "after the restore");
+    for app in [phone, BOB] {
+        bed.start(app);
+        assert_eq!(bed.read(app, ROOM), ["after the restore"]);
+        bed.stop(app);
+    }
+}
+
+#[test]
+fn an_invited_user_is_named_as_left_out_and_reads_after_the_first_login() {
+    let mut bed = team(ModelCrypto::new(1));
+    bed.send(ADA, ROOM, "before the invitation");
+    bed.backend("member_set", json!({"room": ROOM, "user": "cy", "role": "member"}));
+    let draft = Draft { room: ROOM.into(), body: Some(r#""welcome""#.into()), ..Draft::default() };
+    assert_eq!(bed.run(ADA, Command::Send(draft)).unwrap()["left_out"], json!(["cy"]));
+
+    bed.stop(ADA);
+    bed.now += 3 * DAY;
+    bed.settle();
+    bed.add("cy");
+    assert!(bed.read(CY, ROOM).is_empty(), "only the author knows whom it has left out");
+
+    bed.start(ADA);
+    assert_eq!(bed.read(CY, ROOM), ["welcome"]);
+}
+
+#[test]
+fn the_asker_and_the_supplier_need_not_be_online_together() {
+    let mut bed = trio(ModelCrypto::new(1));
+    lose_keys(&mut bed, BOB);
+    bed.send(ADA, ROOM, "hello");
+    bed.stop(ADA);
+    bed.stop(CY);
+
+    for app in [BOB, ADA, CY, BOB] {
+        bed.start(app);
+        bed.stop(app);
+    }
+    assert_eq!(bed.read(BOB, ROOM), ["hello"]);
+    assert_eq!([ASK, ANSWER].map(|it| handshakes(&bed, it).len()), [1, 1]);
+}
+
+#[test]
+fn a_text_is_marked_as_forwarded_until_its_author_answers() {
+    let mut bed = trio(ModelCrypto::new(1));
+    lose_keys(&mut bed, BOB);
+    let seq = bed.send(ADA, ROOM, "hello");
+    bed.stop(ADA);
+
+    bed.start(BOB);
+    let text = bed.text(BOB, ROOM, seq).unwrap();
+    assert_eq!(text.forwarded_by.as_deref(), Some("cy"));
+    assert!(text.identity.is_none() && !text.approved);
+
+    bed.start(ADA);
+    assert_eq!(bed.text(BOB, ROOM, seq), bed.text(ADA, ROOM, seq));
+}
+
+#[test]
+fn one_device_of_many_forwards_a_text() {
+    let mut bed = trio(ModelCrypto::new(1));
+    for user in (0..8).map(|it| format!("user{it}")) {
+        bed.add(&user);
+        bed.backend("member_set", json!({"room": ROOM, "user": user, "role": "member"}));
+    }
+    lose_keys(&mut bed, BOB);
+    bed.send(ADA, ROOM, "hello");
+    bed.stop(ADA);
+
+    bed.start(BOB);
+    assert_eq!(bed.read(BOB, ROOM), ["hello"]);
+    assert_eq!(handshakes(&bed, ANSWER).len(), 1);
+}
+
+#[test]
+fn an_old_copy_of_a_store_gets_its_own_later_messages() {
+    let mut bed = trio(ModelCrypto::new(1));
+    let copy = bed.apps[BOB].store.clone();
+    bed.send(BOB, ROOM, "mine");
+    bed.send(ADA, ROOM, "hers");
+
+    bed.apps[BOB].store = copy;
+    bed.start(BOB);
+    assert_eq!(bed.read(BOB, ROOM), ["mine", "hers"]);
+}
+
+#[test]
+fn the_largest_texts_fit_an_answer() {
+    let mut bed = team(OpenMls);
+    let texts = ["a", "b"].map(|it| it.repeat(BODY_MAX - 2));
+    for text in &texts {
+        bed.send(ADA, ROOM, text);
+    }
+    bed.stop(ADA);
+
+    let phone = bed.add_sibling(BOB);
+    assert_eq!(bed.read(phone, ROOM), texts);
+}
+
+#[test]
+fn a_new_device_asks_for_old_messages_once_the_application_wants_them() {
+    let mut bed = team(ModelCrypto::new(1));
+    let mut options = Options::default();
+    options.recovery_key = Some(bed.recovery_key(BOB));
+    bed.stop(BOB);
+    let seqs = ["oldest", "old"].map(|text| {
+        let seq = bed.send(ADA, ROOM, text);
+        for _ in 0..1_000 {
+            bed.server.call("ada", "room_update", &json!({"room": ROOM})).unwrap();
+        }
+        seq
+    });
+    bed.send(ADA, ROOM, "recent");
+    bed.pass(DAY / 12);
+
+    let phone = bed.add_with("bob", options);
+    assert_eq!(bed.read(phone, ROOM), ["recent"]);
+
+    let time = bed.text(ADA, ROOM, seqs[1]).unwrap().time.clone();
+    bed.run(phone, Command::Sync(ROOM.into(), Some((seqs[1], time)))).unwrap();
+    assert_eq!(bed.read(phone, ROOM), ["old", "recent"]);
+
+    bed.run(phone, Command::AskAgain(ROOM.into())).unwrap();
+    assert_eq!(bed.read(phone, ROOM), ["oldest", "old", "recent"]);
+}
+
+#[test]
+fn a_device_without_resending_neither_asks_nor_answers() {
+    for (app, asks) in [(BOB, 0), (ADA, 1)] {
+        let mut bed = trio(ModelCrypto::new(1));
+        bed.stop(CY);
+        bed.apps[app].options.without_resending = true;
+        bed.start(app);
+        lose_keys(&mut bed, BOB);
+        bed.send(ADA, ROOM, "hello");
+
+        bed.start(BOB);
+        assert_eq!([ASK, ANSWER].map(|it| handshakes(&bed, it).len()), [asks, 0]);
+    }
+}
