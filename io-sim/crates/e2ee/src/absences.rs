@@ -1,4 +1,4 @@
-//! The parts of the room's log that a device may be unable to read.
+//! The parts of the room's log that a device may be unable to decrypt, and then has to ask for.
 //!
 //! Invariant: an absence begins only with a fault that the scenario has seen, and ends when the device is in the group again.
 
@@ -111,14 +111,9 @@ impl Absences {
         }
     }
 
-    /// The exception under which the device may lack the text at this point.
-    pub(crate) fn exception(&self, point: Point) -> Option<&'static str> {
-        let covers = |it: &&Absence| it.from <= point && it.until.is_none_or(|until| point <= until);
-        Some(match self.all.iter().find(covers)?.cause {
-            Cause::Retention => "device-missed-expired-keys",
-            Cause::Fork => "device-rejoins-after-fork",
-            Cause::Store(_) => "device-store-was-damaged",
-        })
+    /// Whether the device may have to ask for the text at this point.
+    pub(crate) fn covers(&self, point: Point) -> bool {
+        self.all.iter().any(|it| it.from <= point && it.until.is_none_or(|until| point <= until))
     }
 }
 
@@ -130,8 +125,8 @@ mod tests {
     fn a_fork_excuses_no_earlier_message() {
         let mut absences = Absences::default();
         absences.on_fork();
-        assert_eq!(absences.exception(Point { forks: 0, seq: 9 }), None);
-        assert_eq!(absences.exception(Point { forks: 1, seq: 3 }), Some("device-rejoins-after-fork"));
+        assert!(!absences.covers(Point { forks: 0, seq: 9 }));
+        assert!(absences.covers(Point { forks: 1, seq: 3 }));
     }
 
     #[test]
@@ -140,7 +135,7 @@ mod tests {
         absences.on_damaged_store(5);
         absences.on_sent(4, 10);
         absences.on_sent(5, 20);
-        assert!(absences.exception(Point { forks: 0, seq: 19 }).is_some());
-        assert_eq!(absences.exception(Point { forks: 0, seq: 21 }), None);
+        assert!(absences.covers(Point { forks: 0, seq: 19 }));
+        assert!(!absences.covers(Point { forks: 0, seq: 21 }));
     }
 }

@@ -108,6 +108,7 @@ impl<S: Suite> Scenario<S> {
     fn put_back_store(&mut self, network: &mut dyn Network, at: usize) {
         let Some(at) = self.host_with_backup() else { return self.back_up_store(at) };
         self.restore_store(at);
+        self.hosts[at].absences.on_damaged_store(self.ledger.drafts.len());
         self.hosts[at].crash(network, self.now);
         self.count("older stores");
     }
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_store_lacks_later_records_and_excuses_nothing() {
+    fn an_older_store_lacks_later_records() {
         let mut scenario = Scenario::new(ModelCrypto::new(1), 1);
         scenario.hosts[0].is_ready = true;
         for key in ["earlier", "later"] {
@@ -164,6 +165,5 @@ mod tests {
         }
 
         assert_eq!(Vec::from_iter(scenario.hosts[0].store.records.keys()), ["earlier"]);
-        assert_eq!(scenario.hosts[0].absences.exception(crate::absences::Point::default()), None);
     }
 }

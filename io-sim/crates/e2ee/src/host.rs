@@ -5,18 +5,50 @@ use std::ops::Range;
 
 use serde_json::{Value, json};
 use tigerchat_e2ee_core::crypto::Crypto;
-use tigerchat_e2ee_core::{Call, Cause, Command, Device, Input, Options, Output, Read, Records, Text, Write};
+use tigerchat_e2ee_core::{
+    Call, Cause, Command, Device, Event, Input, Options, Output, Read, Records, Text, Write,
+};
 
 use crate::absences::Absences;
 use crate::link::{Arrival, Link, Network, number};
+
+/// How a store has got a text.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// The device has sent it, and has reported whom it has left out.
+    Sent,
+    /// The device has decrypted it, or has sent it without such a report.
+    Decrypted,
+    /// From an answer, an archive or a backup.
+    Copied,
+}
 
 #[derive(Clone, Default)]
 pub(crate) struct Store {
     pub(crate) records: Records,
     pub(crate) texts: BTreeMap<u64, Text>,
+    /// The first source of each text that it has ever had, by the entry's time.
+    pub(crate) sources: BTreeMap<String, Source>,
 }
 
 impl Store {
+    /// Takes a transaction before it is applied. A text is from the group if the cursor passes its entry.
+    pub(crate) fn note_sources(&mut self, output: &Output) {
+        let mut cursor = None;
+        for write in &output.writes {
+            let Write::Text { text: Text { seq, time, body: Some(_), .. } } = write else { continue };
+            let names_left_out = |it: &Event| matches!(it, Event::Done { outcome: Ok(result), .. } if result["time"] == **time && result["left_out"].is_array());
+            let source = if *seq <= *cursor.get_or_insert_with(|| number(&self.room_state()["seq"])) {
+                Source::Copied
+            } else if output.events.iter().any(names_left_out) {
+                Source::Sent
+            } else {
+                Source::Decrypted
+            };
+            self.sources.entry(time.clone()).or_insert(source);
+        }
+    }
+
     pub(crate) fn apply(&mut self, write: Write) {
         match write {
             Write::Put { key, value } => drop(self.records.insert(key, value)),

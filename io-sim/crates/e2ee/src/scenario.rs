@@ -7,12 +7,13 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tigerchat_e2ee_core::crypto::Crypto;
+use tigerchat_e2ee_core::envelope::ANSWER;
 use tigerchat_e2ee_core::{Cause, Command, Event, Failure, Options, Output, Write};
 
 use crate::backend::{Backend, Log, Written};
 use crate::checkers::{Exclusion, Ledger, Verdict, custody, delivery, integrity};
 use crate::host::Host;
-use crate::link::{Network, number};
+use crate::link::{Network, bytes, number};
 use crate::pace::Pace;
 
 pub(crate) const USERS: [&str; 4] = ["ada", "bob", "cy", "eve"];
@@ -45,6 +46,7 @@ enum Phase {
     Healing,
     Joining,
     Greeting,
+    /// All devices read to the head, and get what they have missed.
     Reading,
     Audit,
 }
@@ -100,7 +102,7 @@ impl<S: Suite> Scenario<S> {
             expected_refusals: BTreeMap::new(),
             recovery_keys: BTreeMap::new(),
             is_hostile: seed % 2 == 1,
-            has_older_stores: false,
+            has_older_stores: seed % 4 >= 2,
             now: 0,
             leap: 0,
             counts: BTreeMap::new(),
@@ -119,7 +121,7 @@ impl<S: Suite> Scenario<S> {
         it
     }
 
-    /// Also puts back older stores at any moment, and excuses nothing that their devices then miss.
+    /// Puts back older stores at any moment, which otherwise only half of the seeds do.
     pub fn enable_older_stores(&mut self) {
         self.has_older_stores = true;
     }
@@ -197,6 +199,10 @@ impl<S: Suite> Scenario<S> {
             })
             .and(Ok(false));
         }
+        if self.phase == Phase::Reading && self.now < self.due && self.awaits_answers() {
+            return Ok(false);
+        }
+
         let live = Vec::from_iter((0..self.hosts.len()).filter(|at| self.hosts[*at].is_live()));
         self.due = self.now + CALM_PHASE_MS;
         self.phase = match self.phase {
@@ -234,6 +240,16 @@ impl<S: Suite> Scenario<S> {
         Ok(false)
     }
 
+    fn awaits_answers(&self) -> bool {
+        let log = &self.backend.log;
+        self.ledger.awaits_answers(&delivery::Audit {
+            hosts: &self.hosts,
+            members: &self.members,
+            seen: log,
+            current: log,
+        })
+    }
+
     /// The host may crash before or after it has stored the writes.
     fn on_output(&mut self, network: &mut dyn Network, at: usize, output: Output) -> Verdict {
         custody::check_writes(&self.hosts[at], &output.writes)?;
@@ -251,6 +267,7 @@ impl<S: Suite> Scenario<S> {
         if !crashes || self.below(2) == 0 {
             self.hosts[at].has_stopped = output.events.iter().any(|it| matches!(it, Event::Stopped { .. }));
             self.backend.is_stale |= !output.writes.is_empty();
+            self.hosts[at].store.note_sources(&output);
             for write in output.writes {
                 if let Write::Text { text } = &write {
                     self.count(if text.body.is_some() { "texts read" } else { "unreadable entries" });
@@ -280,6 +297,9 @@ impl<S: Suite> Scenario<S> {
         for call in &output.calls {
             self.ledger.on_call(&self.suite, &self.hosts[at], call)?;
             self.hosts[at].call(network, call);
+            if call.method == "handshake" && bytes(&call.params["data"]).first() == Some(&ANSWER) {
+                self.count("answers");
+            }
         }
         output.events.into_iter().try_for_each(|event| self.on_event(at, event))
     }

@@ -9,7 +9,7 @@ use super::server::{BACKEND, Reply, items, refusal, text};
 use crate::backend::is_fence;
 use crate::link::number;
 
-const SETTINGS: u64 = 4;
+const SETTINGS: u64 = 6;
 const BODY_MAX: usize = 16 * 1024;
 
 #[derive(Clone, Debug, Default)]

@@ -1,15 +1,63 @@
-//! The `encrypted-delivery` checker (I84): a device has each message of its time in the room once, until that is erased or
-//! expires.
+//! The `encrypted-delivery` checker (I84): a device has each kept message that was meant for its user once, if any device can
+//! supply it. It has none that is erased or has expired.
+
+use std::collections::BTreeMap;
 
 use tigerchat_e2ee_core::Text;
 use tigerchat_e2ee_core::crypto::Crypto;
 
+use super::entitlement::was_member;
 use super::{Drafted, Ledger, Verdict, number_of, require};
 use crate::absences::Point;
 use crate::backend::Log;
-use crate::host::Host;
+use crate::host::{Host, Source};
 
 const NAME: &str = "encrypted-delivery";
+
+/// An acknowledged message whose entry is kept.
+struct Kept<'a> {
+    /// The number of its draft.
+    number: usize,
+    drafted: &'a Drafted,
+    point: Point,
+    time: &'a str,
+}
+
+impl Kept<'_> {
+    fn is_held_by(&self, host: &Host<impl Crypto>) -> bool {
+        host.store.texts.get(&self.point.seq).is_some_and(|it| it.body == self.drafted.draft.body)
+    }
+
+    /// Another user's device knows whom the message was for only if it has sent or decrypted the message itself.
+    fn can_supply(&self, supplier: &Host<impl Crypto>, user: &str) -> bool {
+        let knows = match supplier.store.sources.get(self.time) {
+            Some(Source::Sent) => true,
+            Some(Source::Decrypted) => !self.drafted.left_out.iter().any(|it| it == user),
+            Some(Source::Copied) | None => false,
+        };
+        supplier.is_live() && self.is_held_by(supplier) && (knows || supplier.user == user)
+    }
+}
+
+/// The end of a scenario.
+pub(crate) struct Audit<'a, C: Crypto> {
+    pub(crate) hosts: &'a [Host<C>],
+    /// The number of the first draft since each user was last added.
+    pub(crate) members: &'a BTreeMap<String, usize>,
+    /// The entries as they were first read, and as they are now.
+    pub(crate) seen: &'a Log,
+    pub(crate) current: &'a Log,
+}
+
+impl<C: Crypto> Audit<'_, C> {
+    fn is_entitled(&self, user: &str, message: &Kept<'_>) -> bool {
+        was_member(self.seen, user, message.point.seq).unwrap_or(message.number >= self.members[user])
+    }
+
+    fn supplier(&self, user: &str, message: &Kept<'_>) -> Option<&Host<C>> {
+        self.hosts.iter().find(|it| message.can_supply(it, user))
+    }
+}
 
 /// The application may exit once its device is ready, and senders notice a new device only at a fence.
 pub(crate) fn check_ready(host: &Host<impl Crypto>) -> Verdict {
@@ -32,44 +80,70 @@ impl Ledger {
         })
     }
 
-    pub(super) fn check_store(
-        &self,
-        host: &Host<impl Crypto>,
-        member_from: usize,
-        log: &Log,
-    ) -> Verdict<u64> {
-        let intact = |seq: &u64| log.get(seq).filter(|it| it["erased"] != true);
+    fn kept<'a>(&'a self, log: &'a Log) -> impl Iterator<Item = Kept<'a>> {
+        self.drafts.iter().enumerate().filter_map(|(number, drafted)| {
+            let point = drafted.position.as_ref().filter(|it| it.is_in(log))?.point;
+            let entry = log.get(&point.seq).filter(|it| it["erased"] != true)?;
+            Some(Kept { number, drafted, point, time: entry["time"].as_str()? })
+        })
+    }
+
+    /// Whether some device lacks a text that another must supply.
+    pub(crate) fn awaits_answers(&self, audit: &Audit<'_, impl Crypto>) -> bool {
+        self.kept(audit.current).any(|message| {
+            let mut lacking = audit.hosts.iter().filter(|it| it.is_live() && !message.is_held_by(it));
+            lacking.any(|it| {
+                audit.supplier(&it.user, &message).is_some() && audit.is_entitled(&it.user, &message)
+            })
+        })
+    }
+
+    /// Returns the number of required deliveries.
+    pub(super) fn check_store<C: Crypto>(&self, host: &Host<C>, audit: &Audit<'_, C>) -> Verdict<u64> {
         for text in host.store.texts.values() {
-            require(NAME, intact(&text.seq).is_some_and(|it| it["time"] == *text.time), || {
-                format!("{} still has {text:?}", host.user)
-            })?;
+            let is_intact = audit
+                .current
+                .get(&text.seq)
+                .is_some_and(|it| it["erased"] != true && it["time"] == *text.time);
+            require(NAME, is_intact, || format!("{} still has {text:?}", host.user))?;
         }
 
-        let from = host.reads_from.max(member_from).min(self.calm_from);
         let mut required = 0;
-        for (at, drafted) in self.drafts.iter().enumerate().skip(from) {
-            let point = drafted.position.as_ref().filter(|it| it.is_in(log)).map(|it| it.point);
-            let Some(point) = point.filter(|it| intact(&it.seq).is_some()) else { continue };
+        for message in self.kept(audit.current) {
+            let Kept { number, point, .. } = message;
+            let Host { id, user, absences, store, .. } = host;
+            let state = || {
+                format!(
+                    "the device {id} of {user} has {:?} for draft {number} at {point:?}",
+                    store.texts.get(&point.seq)
+                )
+            };
 
-            let text = host.store.texts.get(&point.seq);
-            if text.is_some_and(|it| it.body == drafted.draft.body) {
-                required += 1;
-                continue;
+            // An answer must not mask a fault of the group.
+            let is_present = number >= host.reads_from.max(audit.members[user]) && !absences.covers(point);
+            if is_present || number >= self.calm_from {
+                let is_direct = store.sources.get(message.time).is_some_and(|it| *it != Source::Copied);
+                let is_kept = message.is_held_by(host) || self.has_lost_erasure(message.drafted, point);
+                require(NAME, is_direct && is_kept, || {
+                    format!("{}, and none from the group; {absences:?}", state())
+                })?;
             }
 
-            let exception = host.absences.exception(point).or_else(|| self.lost_erasure(drafted, point));
-            require(NAME, at < self.calm_from && self.excuses(exception), || {
-                let Host { id, user, absences, .. } = host;
-                format!("the device {id} of {user} has {text:?} for draft {at} at {point:?}; {absences:?}")
-            })?;
+            if message.is_held_by(host) {
+                required += 1;
+            } else if audit.is_entitled(user, &message) {
+                let supplier = audit.supplier(user, &message).map(|it| format!("{} of {}", it.id, it.user));
+                require(NAME, supplier.is_none(), || format!("{}, which {supplier:?} can supply", state()))?;
+                let is_held = audit.hosts.iter().any(|it| it.is_live() && message.is_held_by(it));
+                self.excuses(is_held.then_some("device-lacks-record-of-audience"));
+            }
         }
         Ok(required)
     }
 
-    /// A device cannot get a text back when a fork undoes its erasure.
-    fn lost_erasure(&self, drafted: &Drafted, point: Point) -> Option<&'static str> {
+    /// Whether a fork has undone the erasure of a text.
+    fn has_lost_erasure(&self, drafted: &Drafted, point: Point) -> bool {
         let is_target = |seq| seq == point.seq || (drafted.draft.is_edit && seq == drafted.draft.parent);
-        let is_lost = |it: &Point| (point.forks..self.forks).contains(&it.forks) && is_target(it.seq);
-        self.erasures.iter().any(is_lost).then_some("device-keeps-lost-erasure")
+        self.erasures.iter().any(|it| (point.forks..self.forks).contains(&it.forks) && is_target(it.seq))
     }
 }

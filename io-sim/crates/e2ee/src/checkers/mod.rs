@@ -3,6 +3,7 @@
 mod agreement;
 pub(crate) mod custody;
 pub(crate) mod delivery;
+mod entitlement;
 mod exclusion;
 mod fences;
 pub(crate) mod integrity;
@@ -55,6 +56,8 @@ pub(crate) struct Drafted {
     author: String,
     draft: Draft,
     position: Option<Position>,
+    /// The members who had no device in the group.
+    left_out: Vec<String>,
     /// It was in an outbox at a fork, or in that of a store that was restored.
     was_interrupted: bool,
 }
@@ -94,6 +97,7 @@ impl Ledger {
             author: author.into(),
             draft: draft.clone(),
             position: None,
+            left_out: Vec::new(),
             was_interrupted: false,
         });
         draft
@@ -108,6 +112,7 @@ impl Ledger {
     pub(crate) fn on_sent(&mut self, draft: &Draft, result: &Value) -> usize {
         let at = number_of_draft(draft);
         self.drafts[at].position = Some(self.position(result));
+        self.drafts[at].left_out = serde_json::from_value(result["left_out"].clone()).unwrap_or_default();
         at
     }
 
@@ -155,10 +160,9 @@ impl Ledger {
         hosts.iter().filter(|it| it.is_live()).try_for_each(|host| custody::check_hidden(host, current))?;
         self.check_committed_keys(suite, seen)?;
         self.check_exclusions(&mut suite.crypto(), seen)?;
-        hosts
-            .iter()
-            .filter(|it| it.is_live())
-            .map(|host| self.check_store(host, members[&host.user], current))
-            .sum()
+        hosts.iter().try_for_each(|host| entitlement::check(host, seen))?;
+
+        let audit = delivery::Audit { hosts, members, seen, current };
+        hosts.iter().filter(|it| it.is_live()).map(|host| self.check_store(host, &audit)).sum()
     }
 }

@@ -1,0 +1,34 @@
+//! Whom a message was meant for, and the part of `encrypted-exclusion` (I85) that no other user's device gets its text.
+
+use tigerchat_e2ee_core::crypto::Crypto;
+use tigerchat_e2ee_core::envelope::MEMBER;
+
+use super::{Verdict, require};
+use crate::backend::Log;
+use crate::host::Host;
+
+/// `None` if the entries that would show it were erased or had expired when the backend read them.
+pub(super) fn was_member(log: &Log, user: &str, seq: u64) -> Option<bool> {
+    for earlier in (2..seq).rev() {
+        let entry = log.get(&earlier)?;
+        if entry["kind"] == MEMBER
+            && entry["body"]["user"].as_str()? == user
+            && let Some(role) = entry["body"]["role"].as_str()
+        {
+            return Some(role != "none" && role != "banned");
+        }
+    }
+    Some(true)
+}
+
+/// A device asks for the messages of its user's absences too, because it cannot tell them from others that it has missed.
+pub(super) fn check(host: &Host<impl Crypto>, log: &Log) -> Verdict {
+    let mut texts = host.store.texts.values().filter(|it| it.body.is_some());
+    let leaked = texts.find(|text| {
+        log.get(&text.seq).is_some_and(|it| it["time"] == *text.time)
+            && was_member(log, &host.user, text.seq) == Some(false)
+    });
+    require("encrypted-exclusion", leaked.is_none(), || {
+        format!("the device {} has {leaked:?}, although {} was no member then", host.id, host.user)
+    })
+}
