@@ -33,6 +33,11 @@ pub struct Options {
     pub adopt: bool,
     /// Starts a new device in the locked store of a removed one, with the identity that the store has kept.
     pub unlock: bool,
+    /// A name that only the user's devices can read. It is cut to 100 bytes.
+    pub label: Option<String>,
+    /// If the user has too many devices, a new one replaces the least recently used, if that has been unused for this long.
+    /// The default is 30.
+    pub evict_after_days: Option<u32>,
 }
 
 impl fmt::Debug for Options {
@@ -83,18 +88,19 @@ pub enum Command {
     /// Gives each known [`Identity`](crate::Identity) of a user, or else the pending identities of all users.
     Identities(Option<String>),
     /// Confirms or rejects an identity of a user.
-    Decide {
-        user: String,
-        identity: String,
-        is_confirmed: bool,
-    },
+    Decide { user: String, identity: String, is_confirmed: bool },
     /// Gives the present value of [`Text::approved`] for each of these stored texts.
     Verify(Vec<Authorship>),
     /// Gives a user's `devices`, and the `safety_number`.
     Devices(String),
     /// Admits the device that shows this code.
     Link(String),
+    /// With the device's own id, it is a logout, which empties the store.
     Revoke(String),
+    /// Notes that the user recognizes another of their devices.
+    AcknowledgeDevice(String),
+    /// Notes that the user has saved the recovery key.
+    ConfirmRecoveryKey,
     /// Gives an archive in base64.
     Export(Vec<Text>),
     /// Takes an archive, and its recovery key unless that is the current one. Gives the number of texts that still exist.
@@ -268,6 +274,10 @@ pub enum Event {
     Reader {
         room: String,
         reader: Reader,
+    },
+    /// Another device has joined the user's identity.
+    DeviceAdded {
+        device: String,
     },
     IdentityChanged {
         user: String,

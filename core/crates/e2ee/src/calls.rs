@@ -15,6 +15,8 @@ pub(crate) enum Lane {
     Owner,
     Account,
     Listing,
+    /// The question whether the token can read all rooms.
+    Reach,
     Command(String),
     Reading(String),
     Planning(String),

@@ -46,6 +46,9 @@ impl Keys {
 pub(crate) struct PrivatePackage {
     pub(crate) private: String,
     pub(crate) is_last_resort: bool,
+    /// It is of last resort, has opened a Welcome, and has not been replaced since.
+    #[serde(default)]
+    pub(crate) is_used: bool,
     /// The rotation in which it was made.
     pub(crate) rotation: u64,
 }
@@ -106,6 +109,11 @@ impl<C: Crypto> Context<C> {
     /// A random time within this span from now.
     pub(crate) fn within(&mut self, span: u64) -> u64 {
         self.now + u64::from_le_bytes(*self.crypto.random().first_chunk().expect("32 bytes")) % span
+    }
+
+    pub(crate) fn mark_package(&mut self, name: String, is_used: bool) {
+        let package = self.packages.remove(&name).expect("the caller has found it");
+        self.packages.insert(name, PrivatePackage { is_used, ..package });
     }
 
     pub(crate) fn own(&self) -> Option<Credential<'_>> {

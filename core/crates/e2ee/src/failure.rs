@@ -43,14 +43,14 @@ causes! {
     NotEncrypted = ErrorCode::NotEncrypted as isize, "not_encrypted", "the room is not end-to-end encrypted";
     DeviceUnknown = ErrorCode::DeviceUnknown as isize, "device_unknown", "the user has no other device with this id";
     RoomDeleted = ErrorCode::RoomDeleted as isize, "room_deleted", "the room was deleted, and another has its name";
-    LinkRequired = 20001, "link_required", "the user has other devices: link this one, give the recovery key, or start a new identity";
+    LinkRequired = 20001, "link_required", "the user has an identity: link this one, give the recovery key, or start a new identity";
     RecoveryKeyInvalid = 20002, "recovery_key_invalid", "the recovery key is mistyped, or is not this user's";
     LinkCodeInvalid = 20003, "link_code_invalid", "the link code is mistyped, or is of another user's device";
     ArchiveInvalid = 20004, "archive_invalid", "the archive is damaged, or was made with another recovery key";
     DeviceRemoved = 20005, "device_removed", "this device was removed, and its store is now empty or locked";
     NotApproved = 20006, "not_approved", "the application has refused one of the room's readers";
     TextInvalid = 20007, "text_invalid", "an encrypted body must be JSON of at most 11,264 bytes";
-    RoomTooLarge = 20008, "room_too_large", "the room's members have more than 500 devices";
+    RoomTooLarge = 20008, "room_too_large", "the change of the room's keys does not fit into 256 handshakes";
     OutboxFull = 20009, "outbox_full", "1,000 messages are waiting for this room";
     StoreInvalid = 20010, "store_invalid", "the store is damaged, or was written by a later release";
     StoreOfOtherUser = 20011, "store_of_other_user", "the store belongs to another user: give each user their own";
@@ -63,6 +63,7 @@ causes! {
     StoreOfOtherDeployment = 20021, "store_of_other_deployment", "this login reaches neither the store's device nor its messages: use another store, or the option `adopt` if the store does belong here";
     RoomInUse = 20022, "room_in_use", "the user can still read this encrypted room";
     RoomsOutstanding = 20023, "rooms_outstanding", "a shard is down: the device notifies its rooms when it is back";
+    RevocationPending = 20025, "revocation_pending", "the server has refused a part of the revocation, which stays due: connect with a token for all rooms";
     IdentityUnknown = 20040, "identity_unknown", "this device has not seen that identity of the user, or it is the device's own";
 }
 

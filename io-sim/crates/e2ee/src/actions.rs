@@ -56,7 +56,9 @@ impl<S: Suite> Scenario<S> {
                 let host = &mut self.hosts[at];
                 host.is_revoked = true;
                 self.ledger.steal(&host.id, &host.store);
-                self.command(self.first_device(at), Command::Revoke(self.hosts[at].id.clone()));
+                // A device that revokes itself logs out.
+                let revoker = if self.below(3) == 0 { at } else { self.first_device(at) };
+                self.command(revoker, Command::Revoke(self.hosts[at].id.clone()));
             }
             93..97 => self.damage_store(network, at),
             97..99 => {
@@ -70,6 +72,7 @@ impl<S: Suite> Scenario<S> {
 
     pub(crate) fn add_host(&mut self, user: &str, mut options: Options) {
         (options.part_bytes, options.approval) = (Some(S::PART_BYTES), self.below(4) == 0);
+        options.label = (self.below(2) == 0).then(|| "phone".into());
         let mut host = Host::new(user, options, self.ledger.forks);
         // The first devices may be ready before the room exists, and a fork may have lost the room or the member.
         let is_added_later = self.hosts.len() >= USERS.len();
@@ -78,6 +81,7 @@ impl<S: Suite> Scenario<S> {
     }
 
     pub(crate) fn send(&mut self, at: usize, parent: u64, is_edit: bool) {
+        self.ledger.note_sender(&self.hosts[at]);
         let draft = self.ledger.draft(
             &self.hosts[at].user,
             Draft { room: self.backend.room.clone(), parent, is_edit, ..Draft::default() },

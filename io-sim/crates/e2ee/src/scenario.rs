@@ -330,7 +330,9 @@ impl<S: Suite> Scenario<S> {
             (Some(Command::Describe), Ok(description)) if description["outstanding"] == true => {
                 self.command(at, Command::Ready)
             }
-            (Some(command @ Command::Revoke(_)), Err(error)) if error.is(Cause::RoomsOutstanding) => {
+            (Some(command @ Command::Revoke(_)), Err(error))
+                if error.is(Cause::RoomsOutstanding) || error.is(Cause::RevocationPending) =>
+            {
                 self.command(at, command)
             }
             (Some(Command::Describe | Command::Ready), Ok(description)) => {

@@ -1,6 +1,7 @@
 //! A device on a [`Client`] and a [`Store`].
 
 mod authors;
+mod devices;
 mod driver;
 mod error;
 mod files;
@@ -10,26 +11,19 @@ use std::ops::RangeInclusive;
 use std::sync::mpsc::{Sender, channel};
 
 use data_encoding::BASE64;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tigerchat_client::{Client, Commands as _, DirectRoom, Receipt, State};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::authors::Decrypted;
+pub use self::devices::DeviceInfo;
 use self::driver::{Driver, Request};
 pub use self::error::{Error, Result};
 pub use self::store::Store;
 use crate::{Cause, Command, Device, Draft, Event, Failure, Mls, Options, Reader, SendOptions, Text};
-
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct DeviceInfo {
-    pub device: String,
-    /// The key that has certified it. A device without one gets no keys.
-    pub identity: Option<String>,
-}
 
 /// A user's device. It runs until it is dropped, or its client is closed.
 #[derive(Debug)]

@@ -2,12 +2,14 @@
 
 mod bed;
 mod client;
+mod devices;
 mod files;
 mod golden;
 mod hiding;
 mod listing;
 mod mls;
 mod owners;
+mod removals;
 mod resending;
 mod resending_guards;
 mod scenarios;

@@ -24,6 +24,14 @@ impl Account {
     ) -> Result<bool, Cause> {
         let user = cx.keys.user.clone();
         let others = Vec::from_iter(listed.iter().filter_map(|it| cx.credential_of(&user, it, &|_| false)));
+        // The user may have saved the recovery key of devices that were removed, or that a restore has lost.
+        let is_first = others.is_empty() && self.listed["had_devices"] != true && !self.has_shown_code;
+        if self.stored.is_key_unsaved {
+            // An earlier attempt has made an identity that was not kept.
+            self.stored.is_key_unsaved = false;
+            self.stored.siblings.replaced.clear();
+        }
+
         let secret = if let Some(code) = &cx.options.recovery_key {
             let is_theirs = |secret: &Key| {
                 let identity = identity_key(&cx.crypto, secret);
@@ -31,9 +39,9 @@ impl Account {
                     || others.iter().filter_map(|it| Credential::parse(it)).any(|it| *it.identity == identity)
             };
             from_code(RECOVERY_KEY, &user, code).filter(is_theirs).ok_or(Cause::RecoveryKeyInvalid)?
-        } else if others.is_empty() || cx.options.new_identity {
-            self.stored.removals =
-                listed.iter().map(|it| it.text("device").into()).filter(|it| *it != cx.keys.device).collect();
+        } else if is_first || cx.options.new_identity {
+            self.replace_devices(cx, listed);
+            self.stored.is_key_unsaved = true;
             cx.crypto.random()
         } else if cx.options.link {
             let Some(secret) = self.take_grant(cx, listed) else { return Ok(false) };
@@ -46,6 +54,17 @@ impl Account {
         cx.pin(&user, std::slice::from_ref(&credential), true);
         (cx.keys.secret, cx.keys.credential) = (secret, credential);
         Ok(true)
+    }
+
+    fn replace_devices(&mut self, cx: &Context<impl Crypto>, listed: &[Value]) {
+        for other in listed.iter().filter(|it| it["device"] != *cx.keys.device) {
+            if let Some(identity) = cx.identity_of(other) {
+                self.stored.siblings.replaced.push(identity);
+                self.remove_permanently(cx, other.text("device"));
+            } else {
+                self.stored.removals.push(other.text("device").into());
+            }
+        }
     }
 
     /// Of first devices that register at once, the earliest keeps its identity. Any other removes itself and starts over.

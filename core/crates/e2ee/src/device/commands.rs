@@ -1,9 +1,9 @@
 //! The application's commands.
 
-use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 
 use super::Device;
+use super::revoking::Revoking;
 use crate::account::linking::{RECOVERY_KEY, grant};
 use crate::api::{Call, Command, Event};
 use crate::archive;
@@ -11,7 +11,7 @@ use crate::calls::Lane;
 use crate::crypto::Crypto;
 use crate::envelope::hex;
 use crate::failure::{Cause, Failure};
-use crate::identity::{Credential, from_code, revocation, revoked_by, safety_number, to_code};
+use crate::identity::{Credential, from_code, safety_number, to_code};
 use crate::json::Members as _;
 use crate::room::Room;
 use crate::sending::SendOptions;
@@ -21,8 +21,11 @@ pub(super) enum Awaited {
     Turn(Command),
     /// The user's devices, among which this one must be.
     Revocation(String),
-    /// The handshakes that tell all rooms of a new or revoked device, and then this command if there is one.
-    Announcements(Option<Command>),
+    /// The handshakes that tell all rooms of a new device, and then this command.
+    Announcements(Command),
+    Revoking(Revoking),
+    /// A free place for this grant, which was refused with this error.
+    Eviction(Value, Failure),
     Import,
 }
 
@@ -43,7 +46,7 @@ impl<C: Crypto> Device<C> {
             Command::Describe | Command::Ready
                 if self.account.stored.is_new || self.account.stored.is_announcing =>
             {
-                self.awaited.push((id, Awaited::Announcements(Some(command))));
+                self.awaited.push((id, Awaited::Announcements(command)));
             }
             Command::Send(draft) => self.on_command(id, Command::SendWith(draft, SendOptions::default())),
             Command::SendWith(draft, options) => {
@@ -81,6 +84,14 @@ impl<C: Crypto> Device<C> {
                 Some(params) => cx.calls.write(Lane::Command(id), "device_set", params),
                 None => cx.done(id, Err(Cause::LinkCodeInvalid.into())),
             },
+            Command::AcknowledgeDevice(device) => {
+                self.account.stored.siblings.acknowledge(device);
+                cx.done(id, Ok(Value::Null));
+            }
+            Command::ConfirmRecoveryKey => {
+                self.account.stored.is_key_unsaved = false;
+                cx.done(id, Ok(Value::Null));
+            }
             Command::Revoke(device) => {
                 cx.calls.read(Lane::Command(id.clone()), "devices", json!({"users": [cx.keys.user]}));
                 self.awaited.push((id, Awaited::Revocation(device)));
@@ -108,6 +119,7 @@ impl<C: Crypto> Device<C> {
             "device": keys.device,
             "outstanding": is_outstanding,
             "recovery_key": to_code(RECOVERY_KEY, &keys.user, &keys.secret),
+            "recovery_key_is_new": self.account.stored.is_key_unsaved,
             "pending": Vec::from_iter(self.rooms.values().flat_map(Room::pending)),
             "rooms": Vec::from_iter(self.rooms.iter().filter(|(_, room)| room.is_pinned()).map(|(name, _)| name)),
         });
@@ -131,10 +143,18 @@ impl<C: Crypto> Device<C> {
         let awaited = self.awaited.iter().position(|it| it.0 == id).map(|at| self.awaited.remove(at).1);
         let outcome = match (outcome, awaited) {
             (Ok(reply), Some(Awaited::Revocation(device))) => {
-                match self.revoke(device, reply["users"][0].list("devices")) {
-                    Some(()) => return self.awaited.push((id, Awaited::Announcements(None))),
-                    None => Err(Cause::DeviceUnknown.into()),
-                }
+                return self.revoke(id, device, reply["users"][0].list("devices"));
+            }
+            (Ok(reply), Some(Awaited::Eviction(grant, error))) => {
+                return self.continue_eviction(id, call, &reply, grant, error);
+            }
+            (Err(error), _) if error.name == "too_many_devices" => {
+                self.cx.calls.read(
+                    Lane::Command(id.clone()),
+                    "devices",
+                    json!({"users": [self.cx.keys.user]}),
+                );
+                return self.awaited.push((id, Awaited::Eviction(call.params.clone(), error)));
             }
             (Ok(reply), _) if call.method == "devices" => {
                 Ok(self.describe_devices(call.params.list("users"), &reply))
@@ -144,23 +164,19 @@ impl<C: Crypto> Device<C> {
         self.cx.done(id, outcome);
     }
 
-    fn revoke(&mut self, device: String, listed: &[Value]) -> Option<()> {
-        let (crypto, keys) = (&self.cx.crypto, &self.cx.keys);
-        let signed = revocation(
-            crypto,
-            &keys.secret,
-            &keys.user,
-            &HEXLOWER.decode(device.as_bytes()).ok()?.try_into().ok()?,
-        );
-        let subject = revoked_by(crypto, &keys.user, &signed).filter(|_| device != keys.device)?;
-        if !self.cx.revoked.contains_key(&subject) {
-            listed.iter().find(|it| it["device"] == *device)?;
-            self.cx.revoked.insert(subject, ());
-            self.account.stored.removals.push(device);
-            self.account.stored.revocations.push(signed);
-            self.restart_listing();
-        }
-        Some(())
+    fn describe_device(&self, user: &str, listed: &Value, identity: Option<&str>) -> Value {
+        let device = listed.text("device");
+        let is_own_user = user == self.cx.keys.user;
+        let is_known = device == self.cx.keys.device || self.account.stored.siblings.is_acknowledged(device);
+        json!({
+            "device": device,
+            "time": listed["time"],
+            "identity": identity,
+            "label": is_own_user.then(|| self.cx.label_of(listed)),
+            "used": listed["used"],
+            "idle": listed["idle"] == true,
+            "unacknowledged": is_own_user && !is_known,
+        })
     }
 
     /// The number is made of the pins, so a server that shows other keys later causes an event.
@@ -171,8 +187,7 @@ impl<C: Crypto> Device<C> {
             for listed in reply["users"][at].list("devices") {
                 let credential = self.cx.credential_of(user, listed, &|_| false);
                 let identity = credential.as_deref().and_then(Credential::parse).map(|it| hex(it.identity));
-                devices
-                    .push(json!({"device": listed["device"], "time": listed["time"], "identity": identity}));
+                devices.push(self.describe_device(user, listed, identity.as_deref()));
                 credentials.extend(credential);
             }
             credentials.extend((user == self.cx.keys.user).then(|| self.cx.keys.credential.clone()));
@@ -196,14 +211,9 @@ impl<C: Crypto> Device<C> {
             };
             match awaited {
                 Awaited::Turn(command) => self.resume(id, command),
-                Awaited::Announcements(Some(command)) if is_announced() => self.resume(id, command),
-                Awaited::Announcements(None) if is_announced() => self.cx.done(id, Ok(Value::Null)),
-                Awaited::Announcements(Some(Command::Describe)) if self.is_cut_off() => {
-                    self.describe(id, true)
-                }
-                Awaited::Announcements(None) if self.has_announced_where_possible() => {
-                    self.cx.done(id, Err(Cause::RoomsOutstanding.into()));
-                }
+                Awaited::Announcements(command) if is_announced() => self.resume(id, command),
+                Awaited::Revoking(revoking) => self.poll_revocation(id, revoking),
+                Awaited::Announcements(Command::Describe) if self.is_cut_off() => self.describe(id, true),
                 Awaited::Import if !self.rooms.values().any(Room::is_importing) => {
                     let count: u64 = self.rooms.values_mut().map(Room::take_imported).sum();
                     self.cx.emit(Event::Imported);

@@ -43,7 +43,8 @@ impl<C: Crypto> Device<C> {
 
     /// A listing shows whether the announcements that a command waits for are held up by a shard that is down.
     pub(super) fn suspect_shards(&mut self) {
-        let is_awaited = self.awaited.iter().any(|(_, it)| matches!(it, Awaited::Announcements(_)));
+        let is_awaited =
+            self.awaited.iter().any(|(_, it)| matches!(it, Awaited::Announcements(_) | Awaited::Revoking(_)));
         if is_awaited && self.listing.due != u64::MAX {
             self.listing.due = self.listing.due.min(self.cx.now + RETRY);
         }

@@ -4,6 +4,7 @@ mod commands;
 mod listing;
 mod lock;
 mod owner;
+mod revoking;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,6 +15,7 @@ use self::commands::Awaited;
 use self::listing::Listing;
 use self::lock::Lock;
 use self::owner::OwnerCheck;
+use self::revoking::Reach;
 use crate::HOUR;
 use crate::account::Account;
 use crate::api::{Event, Input, Options, Output};
@@ -34,6 +36,7 @@ pub struct Device<C: Crypto> {
     /// The rooms that need not be looked at when they change.
     plain: BTreeSet<String>,
     listing: Listing,
+    reach: Reach,
     /// The commands that wait for more than one call or room.
     awaited: Vec<(String, Awaited)>,
     stopped: Option<Failure>,
@@ -87,6 +90,7 @@ impl<C: Crypto> Device<C> {
             rooms,
             plain: BTreeSet::new(),
             listing: Listing::default(),
+            reach: Reach::Unknown,
             awaited: Vec::new(),
             stopped: None,
             set_back: 0,
@@ -124,6 +128,7 @@ impl<C: Crypto> Device<C> {
                 self.cx.calls.forget(&|lane| !matches!(lane, Lane::Command(_)));
                 (self.cx.cluster, self.cx.is_listed, self.cx.check_at) = Default::default();
                 self.listing = Listing::default();
+                self.reach = Reach::Unknown;
                 self.owner.on_connected();
                 self.rooms.values_mut().for_each(Room::on_connected);
             }
@@ -162,7 +167,7 @@ impl<C: Crypto> Device<C> {
 
     fn poll_parts(&mut self) {
         self.poll_owner();
-        if self.is_revoked() {
+        if self.is_revoked() && (!self.account.stored.is_leaving || self.lock.is_closing()) {
             return self.empty_store();
         } else if self.lock.is_closing() {
             return self.poll_removal();
@@ -173,10 +178,12 @@ impl<C: Crypto> Device<C> {
         }
         if self.cx.keys.registered > 0 && !self.cx.cluster.is_empty() {
             self.rooms.values_mut().for_each(|room| room.poll(&mut self.cx));
+            self.poll_reach();
             self.poll_listing();
         }
         self.account.poll(&mut self.cx);
         self.poll_commands();
+        self.poll_logout();
     }
 
     fn set_time(&mut self, now: u64) {
@@ -220,6 +227,7 @@ impl<C: Crypto> Device<C> {
                 Err(error) => self.stop(error),
                 Ok(()) => {}
             },
+            Lane::Reach => self.on_reach(&outcome),
             Lane::Listing => self.on_rooms(&call, outcome),
             Lane::Command(id) => self.continue_command(id, &call, outcome),
             Lane::Reading(room) => {

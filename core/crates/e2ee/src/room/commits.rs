@@ -15,7 +15,7 @@ use crate::api::Event;
 use crate::context::Context;
 use crate::crypto::{Crypto, Group as _, Leaf, Rejection};
 use crate::envelope::{COMMIT, JOIN, PART, Payload, REVOKE, digest, group_prefix, hex};
-use crate::identity::{Credential, DeviceId, revoked_by};
+use crate::identity::{Credential, DeviceId};
 use crate::json::Members as _;
 use crate::{DAY, SECOND};
 
@@ -85,6 +85,8 @@ impl<C: Crypto> Room<C> {
             }
             self.state.must_ask = false;
             self.pace_requests(cx.now);
+        } else if author == cx.keys.user {
+            cx.check_at = cx.check_at.min(cx.now);
         }
         // Its store may have been restored, and lack the keys of older packages.
         self.planning.claimed.retain(|it, _| Credential::parse(it).is_none_or(|it| it.device() != device));
@@ -96,21 +98,6 @@ impl<C: Crypto> Room<C> {
 
     pub(super) fn has_asked(&self, cx: &Context<C>) -> bool {
         self.state.joins.contains(&format!("{}{}", cx.keys.device, cx.keys.user))
-    }
-
-    fn on_revocation(&mut self, cx: &mut Context<C>, author: &str, revocation: &[u8]) -> bool {
-        let Some(subject) = revoked_by(&cx.crypto, author, revocation) else { return false };
-        self.state.revocations.retain(|it| it != revocation);
-        // A member could sign revocations of invented devices without end.
-        let is_known = self
-            .leaves(&mut cx.crypto)
-            .iter()
-            .filter_map(Credential::of_leaf)
-            .any(|it| it.subject() == subject);
-        if is_known || cx.own().is_some_and(|it| subject.starts_with(&hex(it.identity))) {
-            cx.revoked.insert(subject, ());
-        }
-        true
     }
 
     fn on_commit(&mut self, cx: &mut Context<C>, entry: &Value, data: &[u8], is_own: bool) -> bool {
@@ -159,6 +146,7 @@ impl<C: Crypto> Room<C> {
         self.planning.claimed.clear();
         self.next_slot().set(None);
         let credentials = Vec::from_iter(self.leaves(&mut cx.crypto).into_iter().map(|it| it.credential));
+        self.watch_siblings(cx, &credentials);
         self.note_readers(cx, &credentials);
         true
     }
@@ -177,7 +165,10 @@ impl<C: Crypto> Room<C> {
         {
             return None;
         }
-        if !cx.packages[&name].is_last_resort {
+        if cx.packages[&name].is_last_resort {
+            cx.mark_package(name, true);
+            cx.check_at = cx.check_at.min(cx.now);
+        } else {
             cx.packages.remove(&name);
         }
         cx.check_at = cx.check_at.min(cx.now + 10 * SECOND);

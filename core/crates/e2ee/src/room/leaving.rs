@@ -21,6 +21,8 @@ impl<C: Crypto> Room<C> {
         }
 
         self.state.is_out = true;
+        self.state.is_denied = !has_lost_access;
+        self.state.revocations.retain(|_| !has_lost_access);
         for id in self.reading.abandon() {
             self.refuse_once_hidden(cx, id, error);
         }

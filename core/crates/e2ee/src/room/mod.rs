@@ -2,6 +2,7 @@
 //!
 //! Invariant: entries are processed in order from one cursor, which is stored together with the group and the texts.
 
+mod announcements;
 mod commits;
 mod entries;
 mod groups;
@@ -13,6 +14,7 @@ mod planning;
 mod readers;
 mod reading;
 mod resending;
+mod selection;
 mod sent_keys;
 mod slow_mode;
 mod writing;
@@ -26,6 +28,7 @@ use self::groups::Slot;
 use self::hiding::Hiding;
 use self::import::Import;
 use self::outbox::Item;
+pub(crate) use self::planning::COMPARISON_VALID_FOR;
 use self::planning::Planning;
 use self::reading::Reading;
 use self::resending::Resending;
@@ -59,6 +62,9 @@ struct State {
     epoch: u64,
     /// The user has lost access, and the room is not read until something says otherwise.
     is_out: bool,
+    /// It is out only because the token lacks a right.
+    #[serde(default)]
+    is_denied: bool,
     /// The last entry that was read, and the cluster in which that was. Without a cluster, reading is to begin at the time.
     seq: u64,
     time: u64,
@@ -87,6 +93,12 @@ struct State {
     /// The handshakes that this device owes.
     must_ask: bool,
     revocations: Vec<Vec<u8>>,
+    /// By author, how many devices they have revoked that were not in the group.
+    #[serde(default)]
+    unknown_revoked: BTreeMap<String, u32>,
+    /// The user's other devices in the group.
+    #[serde(default)]
+    siblings: Vec<String>,
 }
 
 pub(crate) struct Room<C: Crypto> {
@@ -173,6 +185,7 @@ impl<C: Crypto> Room<C> {
 
         self.age_hidden(cx.now);
         self.limit_update_time(cx.now);
+        self.heed_revocations(cx);
         self.poll_writing(cx);
         self.poll_reading(cx);
         self.poll_resending(cx);

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::Room;
+use super::selection::{self, Candidate};
 use crate::SECOND;
 use crate::api::{Call, Event};
 use crate::calls::Lane;
@@ -18,20 +19,19 @@ use crate::failure::{Cause, Failure};
 use crate::identity::Credential;
 use crate::json::Members as _;
 
-const DEVICES_MAX: usize = 500;
 const USERS_PAGE: usize = 100;
 const CLAIMS_AT_ONCE: usize = 6;
 /// No fence announces a device that a backend has removed, so a comparison is valid only for this long.
-const VALID_FOR: u64 = 60 * SECOND;
+pub(crate) const COMPARISON_VALID_FOR: u64 = 60 * SECOND;
 
 #[derive(Default)]
 pub(super) struct Planning {
     /// The time of the comparison at the current basis.
     pub(super) checked_at: Option<u64>,
     step: Step,
-    /// The members whose devices are not listed yet, and the credentials of the others' devices.
+    /// The members whose devices are not listed yet, and the others' devices.
     users: Vec<String>,
-    wanted: Vec<Vec<u8>>,
+    wanted: Vec<Candidate>,
     /// Key packages by credential. They are kept for the next attempt if a commit loses.
     pub(super) claimed: BTreeMap<Vec<u8>, Vec<u8>>,
 }
@@ -71,7 +71,7 @@ impl<C: Crypto> Room<C> {
     }
 
     pub(super) fn may_encrypt(&self, now: u64) -> bool {
-        let is_checked = self.planning.checked_at.is_some_and(|time| now < time + VALID_FOR);
+        let is_checked = self.planning.checked_at.is_some_and(|time| now < time + COMPARISON_VALID_FOR);
         is_checked && self.is_current() && self.state.allowance > 0 && !self.is_update_due(now)
     }
 
@@ -156,22 +156,26 @@ impl<C: Crypto> Room<C> {
         let (leaves, count) = (self.leaves(&mut cx.crypto), items.len().min(self.planning.users.len()));
         for (user, item) in self.planning.users.drain(..count).zip(items) {
             let is_known = |credential: &[u8]| leaves.iter().any(|it| it.credential == credential);
-            let credentials = Vec::from_iter(
-                item.list("devices").iter().filter_map(|it| cx.credential_of(&user, it, &is_known)),
-            );
+            let candidate = |it| Some(Candidate::new(cx.credential_of(&user, it, &is_known)?, it));
+            let devices = Vec::from_iter(item.list("devices").iter().filter_map(candidate));
+            let credentials = Vec::from_iter(devices.iter().map(|it| it.credential.clone()));
             cx.pin(&user, &credentials, true);
             if credentials.is_empty() {
                 cx.emit(Event::Unreachable { room: self.name.clone(), user });
             }
-            self.planning.wanted.extend(credentials);
+            self.planning.wanted.extend(selection::of_user(devices, &cx.keys.credential));
         }
     }
 
     fn compare(&mut self, cx: &mut Context<C>) -> Result<(), Cause> {
-        let mut add = std::mem::take(&mut self.planning.wanted);
-        if add.len() > DEVICES_MAX {
-            return Err(Cause::RoomTooLarge);
-        } else if !add.contains(&cx.keys.credential) {
+        let mut wanted = std::mem::take(&mut self.planning.wanted);
+        let leaves = self.leaves(&mut cx.crypto);
+        for user in selection::limit(&mut wanted, &cx.keys.credential, &leaves) {
+            cx.emit(Event::Unreachable { room: self.name.clone(), user });
+        }
+
+        let mut add = Vec::from_iter(wanted.into_iter().map(|it| it.credential));
+        if !add.contains(&cx.keys.credential) {
             (cx.is_listed, cx.check_at) = (false, cx.now + SECOND);
             return Ok(());
         }
@@ -184,7 +188,7 @@ impl<C: Crypto> Room<C> {
         }
         // After a restore, others may have moved on to epochs that the log no longer has.
         let is_usable = self.is_current() && self.state.group_cluster == cx.cluster.as_bytes();
-        let leaves = if is_usable { self.leaves(&mut cx.crypto) } else { Vec::new() };
+        let leaves = if is_usable { leaves } else { Vec::new() };
         let (resets, mut remove) = (leaves.is_empty(), Vec::new());
         for leaf in leaves {
             let rejoins = Credential::of_leaf(&leaf)

@@ -43,12 +43,14 @@ pub(super) struct Writing {
     conflicts: u32,
     resume_at: u64,
     /// The end of the pause for work that no draft needs.
-    idle_until: u64,
+    pub(super) idle_until: u64,
     /// Its recent requests to join, and the earliest time of the next.
-    requests: u32,
+    pub(super) requests: u32,
     ask_at: u64,
     answer_at: Option<u64>,
     reset_at: Option<u64>,
+    /// The number of known revocations at the last poll.
+    pub(super) revoked: usize,
 }
 
 impl<C: Crypto> Room<C> {
@@ -60,21 +62,6 @@ impl<C: Crypto> Room<C> {
         let lane = self.writing_lane();
         cx.calls.forget(&|it| *it == lane);
         (self.writing.sent, self.writing.reply) = (0, None);
-    }
-
-    pub(crate) fn announce(&mut self, is_new: bool, revocations: &[Vec<u8>]) {
-        if !self.state.is_out && (is_new || !revocations.is_empty()) {
-            self.state.must_ask |= is_new && !self.is_current() && self.writing.requests == 0;
-            self.state.revocations.extend_from_slice(revocations);
-            self.writing.idle_until = 0;
-        }
-    }
-
-    /// It is also true if the room has refused the handshake.
-    pub(crate) fn has_announced(&self) -> bool {
-        self.state.is_out
-            || self.writing.idle_until > 0
-            || (!self.state.must_ask && self.state.revocations.is_empty())
     }
 
     pub(super) fn poll_writing(&mut self, cx: &mut Context<C>) {

@@ -12,6 +12,7 @@ use crate::link::number;
 pub const BACKEND: &str = "backend";
 const DEVICES_MAX: usize = 10;
 const PACKAGES_MAX: usize = 32;
+const IDLE_AFTER: u64 = 90 * 86_400_000_000_000;
 
 /// A result, or an error in the form of the client protocol.
 pub type Reply = Result<Value, Value>;
@@ -39,6 +40,16 @@ pub struct Registered {
     pub version: u64,
     pub packages: VecDeque<Value>,
     pub last_resort: Value,
+    pub used: u64,
+    pub label: Value,
+}
+
+#[derive(Clone, Debug)]
+struct Removed {
+    user: String,
+    device: String,
+    /// `None` if the removal is permanent.
+    certificate: Option<Value>,
 }
 
 /// A push `room_changed`.
@@ -61,6 +72,7 @@ pub struct Server {
     pub devices: BTreeMap<String, BTreeMap<String, Registered>>,
     /// The pushes that have not been delivered.
     pub changes: Vec<Change>,
+    removed: Vec<Removed>,
     last_epoch: u64,
 }
 
@@ -80,6 +92,8 @@ impl Server {
     pub fn restore(&mut self, backup: &Self) {
         self.rooms = backup.rooms.clone();
         self.devices = backup.devices.clone();
+        self.devices.values_mut().flatten().for_each(|(_, it)| it.packages.clear());
+        self.removed = backup.removed.clone();
         self.changes.clear();
         self.restores += 1;
     }
@@ -94,11 +108,7 @@ impl Server {
             "status" | "whoami" => Ok(self.session(user)),
             "devices" => Ok(self.list_devices(params)),
             "device_set" => self.set_device(user, params),
-            "device_remove" => {
-                let owner = params["user"].as_str().unwrap_or(user);
-                self.devices.entry(owner.into()).or_default().remove(text(&params["device"]));
-                Ok(json!({}))
-            }
+            "device_remove" => Ok(self.remove_device(user, params)),
             "key_package_claim" => self.claim(params),
             "rooms" => Ok(self.list_rooms(user, params)),
             "room_create" => self.create_room(user, params),
@@ -118,9 +128,14 @@ impl Server {
                     "version": it.version,
                     "key_packages": it.packages.len(),
                     "last_resort": !it.last_resort.is_null(),
+                    "used": it.used.to_string(),
+                    "idle": self.time >= it.used + IDLE_AFTER,
+                    "label": it.label,
                 })
             });
-            json!({"user": user, "devices": Vec::from_iter(devices)})
+            let devices = Vec::from_iter(devices);
+            let had_devices = devices.is_empty() && self.removed.iter().any(|it| it.user == text(user));
+            json!({"user": user, "devices": devices, "had_devices": had_devices})
         });
         json!({"users": Vec::from_iter(users), "more": false})
     }
@@ -129,8 +144,11 @@ impl Server {
         let devices = self.devices.entry(user.into()).or_default();
         let id = text(&params["device"]);
         let version = number(&params["version"]);
+        let mut removals = self.removed.iter().filter(|it| it.user == user && it.device == id);
         if !devices.contains_key(id) && version != 1 {
             return Err(refusal("device_unknown"));
+        } else if removals.any(|it| it.certificate.as_ref().is_none_or(|it| *it == params["certificate"])) {
+            return Err(refusal("forbidden"));
         } else if !devices.contains_key(id) && devices.len() == DEVICES_MAX {
             return Err(refusal("too_many_devices"));
         }
@@ -142,12 +160,26 @@ impl Server {
         }
 
         device.version = version;
+        device.used = self.time;
+        device.label = params.get("label").unwrap_or(&device.label).clone();
         device.certificate = params.get("certificate").unwrap_or(&device.certificate).clone();
         device.last_resort = params.get("last_resort").unwrap_or(&device.last_resort).clone();
         device.packages.retain(|_| params["replace"] != true);
         device.packages.extend(items(&params["key_packages"]).iter().cloned());
         device.packages.drain(..device.packages.len().saturating_sub(PACKAGES_MAX));
         Ok(json!({}))
+    }
+
+    fn remove_device(&mut self, caller: &str, params: &Value) -> Value {
+        let user = params["user"].as_str().unwrap_or(caller);
+        let device = text(&params["device"]);
+        let is_permanent = params["permanent"] == true;
+        let registered = self.devices.entry(user.into()).or_default().remove(device);
+        if is_permanent || registered.is_some() {
+            let certificate = registered.filter(|_| !is_permanent).map(|it| it.certificate);
+            self.removed.push(Removed { user: user.into(), device: device.into(), certificate });
+        }
+        json!({})
     }
 
     fn claim(&mut self, params: &Value) -> Reply {

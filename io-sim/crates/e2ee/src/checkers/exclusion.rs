@@ -9,7 +9,7 @@ use tigerchat_e2ee_core::envelope::{Payload, REVOKE, digest, hex};
 
 use super::{Ledger, Position, Verdict, number_of, require};
 use crate::backend::Log;
-use crate::host::Store;
+use crate::host::{Host, Store};
 use crate::link::{bytes, number};
 
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +29,8 @@ pub(super) struct Theft {
     forks: usize,
     /// The entry that has removed the user.
     removal: Option<Position>,
+    /// The drafts whose devices had stored the revocation.
+    informed: Vec<usize>,
 }
 
 impl Ledger {
@@ -39,7 +41,17 @@ impl Ledger {
             exclusion: None,
             forks: self.forks,
             removal: None,
+            informed: Vec::new(),
         });
+    }
+
+    /// Notes the revocations that the sender of the next draft knows, unless an older store may take them away.
+    pub(crate) fn note_sender(&mut self, host: &Host<impl Crypto>) {
+        for theft in self.thefts.iter_mut().filter(|_| host.backup.is_none()) {
+            if host.store.records.keys().any(|it| it.starts_with("revoked/") && it.ends_with(&theft.owner)) {
+                theft.informed.push(self.drafts.len());
+            }
+        }
     }
 
     pub(crate) fn exclude(&mut self, owner: &str, exclusion: Exclusion) {
@@ -78,11 +90,11 @@ impl Ledger {
         thefts.try_for_each(|it| it.check(self, crypto, log))
     }
 
-    /// A fork may undo a revocation, and a device that is missing after one registers itself again.
+    /// A fork may undo a revocation for a sender that has never seen it, and cannot read it in the log.
     fn excuses_revoked_reader(&self, theft: &Theft, draft: usize, is_kept: bool) -> bool {
         let forks = self.drafts[draft].position.as_ref().map_or(self.forks, |it| it.point.forks);
-        let exception = if is_kept { "kept-revocation-after-fork" } else { "revoked-device-after-fork" };
-        self.excuses((forks > theft.forks).then_some(exception))
+        let is_known = theft.informed.contains(&draft) || (is_kept && !self.has_retention);
+        self.excuses((forks > theft.forks && !is_known).then_some("revoked-device-after-fork"))
     }
 }
 
