@@ -18,6 +18,7 @@ fn runs_that_once_failed_pass() {
 }
 
 #[test]
+#[ignore = "slow; .ci/nightly runs it"]
 fn swarm_seeds_that_once_failed_pass() {
     for (seed, cause) in [
         (180_022_008_886, "a restarted replica becomes primary before it has measured any clock"),
@@ -39,6 +40,7 @@ fn swarm_seeds_that_once_failed_pass() {
 }
 
 #[test]
+#[ignore = "slow; .ci/nightly runs it"]
 fn cluster_seeds_that_once_failed_pass() {
     for (seed, cause) in [
         (180_022_001_135, "a user is removed from a listed room before the edge has loaded the memberships"),
@@ -93,6 +95,7 @@ fn cluster_seeds_that_once_failed_pass() {
 }
 
 #[test]
+#[ignore = "slow; .ci/nightly runs it"]
 fn global_seeds_that_once_failed_pass() {
     for (seed, cause) in [
         (180_004_008_381, "a ban ends with a peer's state"),
@@ -103,6 +106,7 @@ fn global_seeds_that_once_failed_pass() {
 }
 
 #[test]
+#[ignore = "slow; .ci/nightly runs it"]
 fn matrix_seeds_that_once_failed_pass() {
     for (seed, cause) in [
         (179_900_005_077, "a message expires while its early reaction is retried"),
