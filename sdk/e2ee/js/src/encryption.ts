@@ -25,6 +25,14 @@ export interface Device {
   time: U64;
   /** The key that has certified it. A device without one gets no keys. */
   identity: string | null;
+  /** Only the devices of the same identity can read it. */
+  label: string | null;
+  /** Its last use in Unix nanoseconds, to within a day. */
+  used: U64 | null;
+  /** It has been unused for 90 days. */
+  idle: boolean;
+  /** It is a device of this user that is newer than this one, and `acknowledgeDevice` has not been called for it here. */
+  unacknowledged: boolean;
 }
 
 /** A user's device. Its methods never send or show plain text, whatever the server says of a room. */
@@ -37,12 +45,14 @@ export class Encryption {
   readonly #store: Store;
   readonly #texts: Texts;
   #isOutstanding: boolean;
+  #recoveryKeyIsNew: boolean;
   #failed?: readonly FailedEntry[];
   #removals: Promise<unknown> = Promise.resolve();
 
   constructor(client: Client, port: Port, store: Store, description: Description) {
     this.device = description.device;
     this.#recoveryKey = description.recovery_key;
+    this.#recoveryKeyIsNew = description.recovery_key_is_new;
     this.#client = client;
     this.#port = port;
     this.#store = store;
@@ -73,6 +83,17 @@ export class Encryption {
   /** The secret that admits a new device and opens archives. The user should keep it apart from their devices. */
   get recoveryKey(): string {
     return this.#recoveryKey;
+  }
+
+  /** Whether this device has made the identity, and the user has yet to save `recoveryKey`. */
+  get recoveryKeyIsNew(): boolean {
+    return this.#recoveryKeyIsNew;
+  }
+
+  /** Notes that the user has saved `recoveryKey`. */
+  async confirmRecoveryKey(): Promise<void> {
+    await this.#port.run("confirm_recovery_key");
+    this.#recoveryKeyIsNew = false;
   }
 
   /** Adds a listener, and returns a function that removes it. */
@@ -240,9 +261,20 @@ export class Encryption {
     return this.#port.run({ link: code });
   }
 
-  /** Removes another of the user's devices. Nothing that is sent after this has resolved is encrypted for it. */
+  /** Removes one of the user's devices. Nothing that is sent after this has resolved is encrypted for it. */
   async revokeDevice(device: string): Promise<void> {
     await this.#port.run({ revoke: device });
+  }
+
+  /** Revokes this device, empties its store and closes it. */
+  async logout(): Promise<void> {
+    await this.revokeDevice(this.device);
+    await this.close();
+  }
+
+  /** Notes that the user recognizes another of their devices. */
+  async acknowledgeDevice(device: string): Promise<void> {
+    await this.#port.run({ acknowledge_device: device });
   }
 
   /** The texts of one room, of several or of all, encrypted under the recovery key. */

@@ -46,6 +46,8 @@ export type Command =
   | { devices: string }
   | { link: string }
   | { revoke: string }
+  | { acknowledge_device: string }
+  | "confirm_recovery_key"
   | { export: Text[] }
   | { import: [archive: string, recoveryKey: string | null] };
 
@@ -64,6 +66,8 @@ interface Notices {
   reader: { room: string; reader: Reader };
   /** The user's safety number has changed. */
   identity_changed: { user: string };
+  /** Another device has joined this user's identity. */
+  device_added: { device: string };
   /** One of the user's identities has become pending, or the application has decided about one. */
   trust_changed: { user: string };
   /** A member has no usable device, and cannot read what is sent now. */

@@ -11,6 +11,10 @@ export interface EncryptionOptions {
   onLinkCode?: (code: string) => void;
   /** Removes the user's other devices. Peers see a changed identity. */
   newIdentity?: boolean;
+  /** A name for this device, which only the user's devices can read. It is cut to 100 bytes. */
+  deviceLabel?: string;
+  /** A user's eleventh device replaces the least recently used, if that has been unused for this long. The default is 30. */
+  evictAfterDays?: number;
   /** Starts a new device in the locked store of a removed one, with the identity that the store has kept. */
   unlock?: boolean;
   /** Accepts a server that has nothing of the store, such as an old backup that was restored at a new address. */
@@ -35,6 +39,8 @@ export function deviceOptions(client: Client, options: EncryptionOptions): Recor
     recovery_key: options.recoveryKey,
     link: Boolean(options.onLinkCode),
     new_identity: options.newIdentity,
+    label: options.deviceLabel,
+    evict_after_days: options.evictAfterDays,
     unlock: options.unlock,
     adopt: options.adopt,
     approval: Boolean(options.approve),

@@ -20,6 +20,7 @@ export type Approve = (room: string, readers: Reader[]) => boolean | Promise<boo
 export interface Description {
   device: string;
   recovery_key: string;
+  recovery_key_is_new: boolean;
   outstanding: boolean;
   pending: Queued[];
   rooms: string[];
