@@ -9,7 +9,7 @@ use tigerchat_e2ee_core::envelope::{
 
 use crate::scenario::{Scenario, Suite, USERS};
 
-const EVE: usize = USERS.len() - 1;
+pub(crate) const EVE: usize = USERS.len() - 1;
 
 impl<S: Suite> Scenario<S> {
     pub(crate) fn attack(&mut self) -> Option<()> {
@@ -17,7 +17,7 @@ impl<S: Suite> Scenario<S> {
             (self.users[EVE].clone(), self.backend.basis(), self.suite.crypto().random());
         let garbage =
             Payload { check: noise.into(), cluster: noise.into(), commit: noise.into(), welcome: Vec::new() };
-        let data = match self.below(12) {
+        let data = match self.below(14) {
             0 => {
                 let body = json!({"basis": basis, "mls": self.pick(vec![Value::Null, BASE64.encode(&noise).into()]), "text": "plain"});
                 self.backend.write(Some(&eve), "publish", json!({"basis": basis, "body": body}));
@@ -39,6 +39,7 @@ impl<S: Suite> Scenario<S> {
             6 => garbage.split(basis, S::PART_BYTES)?,
             7 => Payload { commit: Vec::new(), welcome: noise.into(), ..garbage }
                 .split(basis, S::PART_BYTES)?,
+            8..10 => return self.add_impostor(basis),
             _ => return self.send_commit(basis),
         };
         self.send_handshakes(basis, &BASE64.encode(&noise), &data);
@@ -69,7 +70,7 @@ impl<S: Suite> Scenario<S> {
         Some(())
     }
 
-    fn send_handshakes(&mut self, basis: u64, key: &str, parts: &[Vec<u8>]) {
+    pub(crate) fn send_handshakes(&mut self, basis: u64, key: &str, parts: &[Vec<u8>]) {
         for (left, data) in (0..parts.len()).rev().zip(parts) {
             let params = json!({"idempotency_key": format!("{key} {left}"), "basis": basis, "fence": left == 0, "data": BASE64.encode(data)});
             self.backend.write(Some(&self.users[EVE]), "handshake", params);

@@ -13,6 +13,7 @@ pub mod bed;
 mod checkers;
 mod host;
 mod hostile;
+mod impostor;
 mod link;
 mod members;
 mod model;

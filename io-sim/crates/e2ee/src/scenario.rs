@@ -13,6 +13,7 @@ use tigerchat_e2ee_core::{Cause, Command, Event, Failure, Options, Output, Write
 use crate::backend::{Backend, Log, Written};
 use crate::checkers::{Exclusion, Ledger, Verdict, custody, delivery, integrity};
 use crate::host::Host;
+use crate::impostor::Impostor;
 use crate::link::{Network, bytes, number};
 use crate::pace::Pace;
 
@@ -65,6 +66,7 @@ pub struct Scenario<S: Suite> {
     pub(crate) expected_refusals: BTreeMap<String, BTreeSet<&'static str>>,
     pub(crate) recovery_keys: BTreeMap<String, String>,
     pub(crate) is_hostile: bool,
+    pub(crate) impostor: Option<Impostor>,
     pub(crate) has_older_stores: bool,
     pub(crate) now: u64,
     /// How far the devices' clocks have jumped.
@@ -103,6 +105,7 @@ impl<S: Suite> Scenario<S> {
             recovery_keys: BTreeMap::new(),
             is_hostile: seed % 2 == 1,
             has_older_stores: seed % 4 >= 2,
+            impostor: None,
             now: 0,
             leap: 0,
             counts: BTreeMap::new(),
@@ -142,6 +145,7 @@ impl<S: Suite> Scenario<S> {
         self.now = now;
         if let Some(written) = self.backend.step(network, now) {
             self.on_written(&written);
+            self.continue_impostor(&written);
         }
         for at in 0..self.hosts.len() {
             self.delay_linking(network, at);

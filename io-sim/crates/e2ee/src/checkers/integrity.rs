@@ -2,9 +2,9 @@
 
 use tigerchat_e2ee_core::Text;
 
-use super::{Ledger, Verdict, number_of, require};
+use super::{Ledger, Verdict, authors, number_of, require};
 
-const NAME: &str = "encrypted-integrity";
+pub(super) const NAME: &str = "encrypted-integrity";
 
 pub(crate) fn check_progress(holds: bool, what: impl FnOnce() -> String) -> Verdict {
     require(NAME, holds, what)
@@ -13,6 +13,11 @@ pub(crate) fn check_progress(holds: bool, what: impl FnOnce() -> String) -> Verd
 impl Ledger {
     pub(super) fn check_authentic(&self, text: &Text) -> Verdict {
         let Some(body) = &text.body else { return Ok(()) };
+        authors::check(text, body)?;
+        if authors::impostor_of(body).is_some() {
+            return Ok(());
+        }
+
         let is_authentic = number_of(body).and_then(|at| self.drafts.get(at)).is_some_and(|it| {
             let is_in_place =
                 it.position.as_ref().is_none_or(|sent| sent.point.seq == text.seq) || self.excuses_repeat(it);

@@ -1,6 +1,7 @@
 //! What the checkers remember, and when each runs.
 
 mod agreement;
+pub(crate) mod authors;
 pub(crate) mod custody;
 pub(crate) mod delivery;
 mod entitlement;

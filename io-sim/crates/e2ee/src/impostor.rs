@@ -1,0 +1,81 @@
+//! A backend that writes as an honest user under an identity of its own. The hostile member adds its leaf to the group.
+
+use data_encoding::BASE64;
+use serde_json::json;
+use tigerchat_e2ee_core::crypto::{Crypto as _, Group as _, Key, Proposals};
+use tigerchat_e2ee_core::envelope::{HANDSHAKE, MESSAGE, Payload, binding, digest, entry_key, hex};
+use tigerchat_e2ee_core::identity::{Credential, identity_key};
+
+use crate::backend::Written;
+use crate::checkers::authors::forged_body;
+use crate::hostile::EVE;
+use crate::link::number;
+use crate::scenario::{Scenario, Suite};
+
+/// A leaf whose commit is in flight.
+pub(crate) struct Impostor {
+    user: String,
+    identity: String,
+    seed: Key,
+    welcome: Vec<u8>,
+    private_package: String,
+    /// The idempotency key of the commit's fence.
+    fence_key: String,
+}
+
+impl<S: Suite> Scenario<S> {
+    pub(crate) fn add_impostor(&mut self, basis: u64) -> Option<()> {
+        let mut crypto = self.suite.crypto();
+        let store = &self.hosts[EVE].store;
+        let group = store.groups(&mut crypto).pop()?;
+        let eves_seed = serde_json::from_value(store.json("keys")["seed"].take()).ok()?;
+        let cluster = store.json("registration")["cluster"].as_str()?.into();
+
+        // Each device that can follow the commit knows the real identity of a user in the group.
+        let user = Credential::parse(&self.pick(group.leaves())?.credential)?.user.to_owned();
+        let secret = crypto.random();
+        let seed = crypto.random();
+        let credential = Credential::issue(&crypto, &secret, &user, &crypto.signature_key(&seed));
+        let package = crypto.key_package(&seed, &credential);
+
+        let key = BASE64.encode(&crypto.random());
+        let fence_key = format!("{key} 0");
+        let binding = binding(HANDSHAKE, 0, basis, &entry_key(&fence_key));
+        let made = group.commit(&eves_seed, &binding, Proposals { add: &[package.public], remove: &[] })?;
+        let check = digest(&made.group.authenticator()).into();
+        let payload = Payload { check, cluster, commit: made.commit, welcome: Vec::new() };
+        self.send_handshakes(basis, &key, &payload.split(basis, S::PART_BYTES)?);
+        self.hosts[EVE].reads_from = usize::MAX;
+
+        let identity = hex(&identity_key(&crypto, &secret));
+        self.impostor = Some(Impostor {
+            user,
+            identity,
+            seed,
+            welcome: made.welcome,
+            private_package: package.private,
+            fence_key,
+        });
+        Some(())
+    }
+
+    /// Sends the impostor's message once its commit is in the log.
+    pub(crate) fn continue_impostor(&mut self, Written { command, reply, .. }: &Written) -> Option<()> {
+        let impostor =
+            self.impostor.take_if(|it| command["handshake"]["idempotency_key"] == *it.fence_key)?;
+        let basis = number(reply["handshake"].get("seq")?);
+        let mut group = self.suite.crypto().join_group(&impostor.welcome, &impostor.private_package)?.content;
+
+        let key = &impostor.identity;
+        let binding = binding(MESSAGE, 0, basis, &entry_key(key));
+        let message = group.encrypt(&impostor.seed, &binding, forged_body(&impostor.identity).as_bytes())?;
+        let body = json!({"basis": basis.to_string(), "mls": BASE64.encode(&message)});
+        self.backend.write(
+            Some(&impostor.user),
+            "publish",
+            json!({"idempotency_key": key, "basis": basis, "body": body}),
+        );
+        self.count("messages of impostors");
+        Some(())
+    }
+}
