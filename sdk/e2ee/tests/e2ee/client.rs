@@ -1,7 +1,7 @@
 //! The host on tokio and SQLite.
 
 use serde_json::{Value, json};
-use tigerchat_client::{Client, Commands as _, DeviceUpdate, HistoryQuery, PublishOptions};
+use tigerchat_client::{Client, Commands as _, DeviceUpdate, Entry, HistoryQuery, PublishOptions};
 use tigerchat_e2ee::{Cause, Encryption, Error, Event, Options, Store, Unreadable};
 
 use crate::server::Server;
@@ -127,4 +127,35 @@ async fn a_store_refuses_another_deployment_opens_offline_and_is_cleared() {
 
     store(&other, "ada").clear().unwrap();
     assert!(!String::from_utf8_lossy(&file()).contains("precious"));
+}
+
+#[tokio::test]
+async fn an_edited_reply_names_its_identity_and_cannot_be_moved() {
+    let server = Server::start();
+    let (client, bob) = open(&server, "bob").await;
+    let (_connection, ada) = open(&server, "ada").await;
+    ada.create_room("team", &["bob"]).await.unwrap();
+    let asked = ada.publish("team", "tea?").await.unwrap();
+    let other = ada.publish("team", "sell?").await.unwrap();
+    let reply = ada.reply("team", asked.seq, "yes").await.unwrap();
+    ada.edit("team", reply.seq, "yes!").await.unwrap();
+
+    bob.sync("team").await.unwrap();
+    let mut entry =
+        client.history("team", HistoryQuery::default().current()).await.unwrap().messages.pop().unwrap();
+    let identity = bob.identities("ada").await.unwrap().remove(0).identity;
+    let read = async |entry: &Entry| bob.read("team", entry).await.unwrap().unwrap();
+    assert_eq!(read(&entry).await.unwrap().body, "yes!");
+    assert_eq!(read(&entry).await.unwrap().identity.as_ref(), Some(&identity));
+
+    bob.reject_identity("ada", &identity).await.unwrap();
+    assert!(!read(&entry).await.unwrap().approved);
+    bob.confirm_identity("ada", &identity).await.unwrap();
+    assert!(read(&entry).await.unwrap().approved);
+    assert_eq!(bob.pending_identities().await.unwrap(), []);
+
+    for parent in [Some(other.seq), None] {
+        entry.parent = parent;
+        assert_eq!(read(&entry).await, Err(Unreadable::Invalid));
+    }
 }

@@ -1,6 +1,8 @@
 //! Tests with real cryptography. `TIGERCHAT` names the server's binary.
 
+mod authors;
 mod bed;
+mod claims;
 mod client;
 mod devices;
 mod files;

@@ -238,3 +238,15 @@ test("a list and a composer work alone, and the next user gets no draft", async 
   await button(page, "Report").waitFor();
   assert.equal(await box.inputValue(), "");
 });
+
+test("a message whose author is not proven has a warning, also for screen readers", async (t) => {
+  const post = await roomWith("vera", "proofs");
+  for (const text of ["genuine", "forged", "supplied", "old"]) await post(text);
+  const page = await open(t, { user: "vera", app: "proofs" });
+  await message(page, "old").waitFor();
+
+  const warnings = ["Signed with a key that you have not confirmed", "Forwarded by @cy, without the author's signature"];
+  assert.deepEqual(await page.locator(".tc-warning:visible").allTextContents(), warnings);
+  for (const name of [`${warnings[0]}: forged`, `${warnings[1]}: supplied`]) await page.getByRole("article", { name }).waitFor();
+  await audit(page);
+});

@@ -5,6 +5,7 @@ import { ChatProvider, useClient } from "tigerchat-react";
 import { Chat } from "tigerchat-react/ui";
 import "tigerchat-react/ui.css";
 import { Branded, Support } from "manual";
+import { Proofs } from "./proofs.jsx";
 
 const { edge, user, app, ...props } = Object.fromEntries(new URLSearchParams(location.search));
 
@@ -17,7 +18,7 @@ function Page() {
   const [token, setToken] = useState();
   const [isShown, setShown] = useState(true);
   Object.assign(window, { logIn, setToken, setShown });
-  const App = app === "branded" ? Branded : app === "support" ? Support : Chat;
+  const App = { branded: Branded, support: Support, proofs: Proofs }[app] ?? Chat;
   return <ChatProvider url={edge} token={token ?? `demo:${name}`} user={name}><ExposedClient />{isShown && <App {...props} />}</ChatProvider>;
 }
 

@@ -51,8 +51,9 @@ impl Account {
         };
         let credential =
             Credential::issue(&cx.crypto, &secret, &user, &cx.crypto.signature_key(&cx.keys.seed));
-        cx.pin(&user, std::slice::from_ref(&credential), true);
-        (cx.keys.secret, cx.keys.credential) = (secret, credential);
+        cx.keys.secret = secret;
+        cx.keys.credential.clone_from(&credential);
+        cx.pin(&user, &[credential], true);
         Ok(true)
     }
 
