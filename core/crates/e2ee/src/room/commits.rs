@@ -142,6 +142,7 @@ impl<C: Crypto> Room<C> {
         }
         let state = &mut *self.state;
         (state.slot, state.check, state.group_cluster) = (!state.slot, hex(&payload.check), payload.cluster);
+        state.group_since = entry.number("seq");
         (state.joins, state.must_ask) = (BTreeSet::new(), state.standing != Standing::Current);
         self.planning.claimed.clear();
         self.next_slot().set(None);

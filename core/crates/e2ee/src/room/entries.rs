@@ -139,6 +139,10 @@ impl<C: Crypto> Room<C> {
             return Err(Unreadable::Invalid);
         }
         match (self.group(&mut cx.crypto).map(|it| it.decrypt(&message)), self.state.standing) {
+            // A replayed Welcome for a last-resort package brings back keys that were used.
+            (Some(Ok(_)), _) if entry["body"].number("basis") < self.state.group_since => {
+                Err(Unreadable::Invalid)
+            }
             (Some(Ok(signed)), _) if is_bound(&signed, entry) => {
                 Content::of(signed, self.audiences_of_received(&mut cx.crypto)).ok_or(Unreadable::Invalid)
             }

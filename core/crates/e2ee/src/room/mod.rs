@@ -83,6 +83,9 @@ struct State {
     slot: bool,
     check: String,
     group_cluster: Vec<u8>,
+    /// The sequence of that commit. No message of the group has an earlier basis.
+    #[serde(default)]
+    group_since: u64,
     /// How many more messages it may encrypt before it updates its leaf.
     allowance: u32,
     /// It also updates after this time, if the room has had a message since the last update.
