@@ -87,6 +87,11 @@ pub enum Command {
     Approve(String, Vec<Reader>, bool),
     /// Gives each known [`Identity`](crate::Identity) of a user, or else the pending identities of all users.
     Identities(Option<String>),
+    /// Gives the safety number for one identity of a user.
+    SafetyNumber {
+        user: String,
+        identity: String,
+    },
     /// Confirms or rejects an identity of a user.
     Decide { user: String, identity: String, is_confirmed: bool },
     /// Gives the present value of [`Text::approved`] for each of these stored texts.

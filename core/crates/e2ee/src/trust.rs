@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::crypto::Crypto;
 use crate::envelope::{digest, hex};
 use crate::failure::{Cause, Failure};
-use crate::identity::Credential;
+use crate::identity::{Credential, safety_number};
 
 /// The pending identities of one user that are kept. A forgotten identity is not approved either.
 const PENDING_MAX: usize = 16;
@@ -215,6 +215,12 @@ impl<C: Crypto> Context<C> {
             self.store_pin(user, pin);
         }
         Ok(Value::Null)
+    }
+
+    /// The number of the user's listed devices proves nothing about an identity whose devices are gone.
+    pub(crate) fn safety_number_of(&self, user: &str, identity: String) -> Result<Value, Failure> {
+        self.trust(user, &identity).ok_or(Cause::IdentityUnknown)?;
+        Ok(safety_number([(user, &[identity]), (&self.keys.user, self.own_identity().as_slice())]).into())
     }
 
     /// The identities of one user, or else the pending identities of all users.

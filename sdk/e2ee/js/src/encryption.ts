@@ -251,8 +251,12 @@ export class Encryption {
     await this.#port.run({ decide: { user, identity, is_confirmed: false } });
   }
 
-  /** Sixty digits that are the same on both users' devices unless someone stands between them. `null` if the user has never had a device. */
-  async safetyNumber(user: string): Promise<string | null> {
+  /**
+   * Sixty digits that are the same on both users' devices unless someone stands between them. `null` if the user has never had a device.
+   * With `identity`, they are for that key alone: compare those before you confirm it.
+   */
+  async safetyNumber(user: string, identity?: string): Promise<string | null> {
+    if (typeof identity === "string") return this.#port.run({ safety_number: { user, identity } });
     return (await this.#port.run<{ safety_number: string | null }>({ devices: user })).safety_number;
   }
 

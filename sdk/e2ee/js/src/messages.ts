@@ -41,6 +41,7 @@ export type Command =
   | { sync: [room: string, until: [seq: number, time: U64] | null] }
   | { approve: [room: string, readers: Reader[], isApproved: boolean] }
   | { identities: string | null }
+  | { safety_number: { user: string; identity: string } }
   | { decide: { user: string; identity: string; is_confirmed: boolean } }
   | { verify: Pick<Text, "author" | "identity" | "approved">[] }
   | { devices: string }

@@ -51,6 +51,7 @@ test("a message and an edit under another identity are not approved until the ap
   await bob.sync(room);
   await impostor.client.call("device_remove", { device: id });
   assert.equal(await bob.safetyNumber(ada.user), number);
+  assert.notEqual(await bob.safetyNumber(ada.user, identity), number);
 
   for (const secure of [ada, bob]) {
     const page = await secure.history(room, { current: true, consistency: "linearizable" });

@@ -65,6 +65,12 @@ impl Encryption {
         Ok(serde_json::from_value(self.run(Command::Identities(None)).await?)?)
     }
 
+    /// The safety number for one identity of a user. Compare it before you confirm that identity.
+    pub async fn safety_number_of(&self, user: &str, identity: &str) -> Result<String> {
+        let command = Command::SafetyNumber { user: user.into(), identity: identity.into() };
+        Ok(serde_json::from_value(self.run(command).await?)?)
+    }
+
     /// Approves an identity and its messages. It replaces the user's earlier identities.
     pub async fn confirm_identity(&self, user: &str, identity: &str) -> Result<()> {
         self.run(Command::Decide { user: user.into(), identity: identity.into(), is_confirmed: true })

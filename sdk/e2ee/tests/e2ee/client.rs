@@ -148,6 +148,7 @@ async fn an_edited_reply_names_its_identity_and_cannot_be_moved() {
     assert_eq!(read(&entry).await.unwrap().body, "yes!");
     assert_eq!(read(&entry).await.unwrap().identity.as_ref(), Some(&identity));
 
+    assert_eq!(bob.safety_number_of("ada", &identity).await.ok(), ada.safety_number("bob").await.unwrap());
     bob.reject_identity("ada", &identity).await.unwrap();
     assert!(!read(&entry).await.unwrap().approved);
     bob.confirm_identity("ada", &identity).await.unwrap();

@@ -69,6 +69,7 @@ impl<C: Crypto> Device<C> {
                 self.with_room(&room, |room, cx| room.on_approval(cx, &readers, is_approved));
             }
             Command::Identities(user) => cx.done(id, Ok(json!(cx.identities(user.as_deref())))),
+            Command::SafetyNumber { user, identity } => cx.done(id, cx.safety_number_of(&user, identity)),
             Command::Decide { user, identity, is_confirmed } => {
                 let outcome = cx.decide(&user, &identity, is_confirmed);
                 self.rooms.values_mut().for_each(|room| room.on_trust_changed(cx, &user));
