@@ -3,6 +3,7 @@
 use tigerchat_e2ee_core::crypto::Crypto;
 use tigerchat_e2ee_core::envelope::MEMBER;
 
+use super::authors::impostor_of;
 use super::{Verdict, require};
 use crate::backend::Log;
 use crate::host::Host;
@@ -23,7 +24,9 @@ pub(super) fn was_member(log: &Log, user: &str, seq: u64) -> Option<bool> {
 
 /// A device asks for the messages of its user's absences too, because it cannot tell them from others that it has missed.
 pub(super) fn check(host: &Host<impl Crypto>, log: &Log) -> Verdict {
-    let mut texts = host.store.texts.values().filter(|it| it.body.is_some());
+    // An impostor encrypts for the group as it is, which may still have a removed member.
+    let mut texts =
+        host.store.texts.values().filter(|it| it.body.as_deref().is_some_and(|it| impostor_of(it).is_none()));
     let leaked = texts.find(|text| {
         log.get(&text.seq).is_some_and(|it| it["time"] == *text.time)
             && was_member(log, &host.user, text.seq) == Some(false)
