@@ -72,6 +72,8 @@ pub(crate) struct Pin {
     /// All identities that have been seen, oldest first.
     #[serde(default)]
     seen: Vec<Identity>,
+    /// The first identity, while it waits for the application to approve it as a reader.
+    first: Option<String>,
 }
 
 impl Pin {
@@ -164,12 +166,19 @@ impl<C: Crypto> Context<C> {
             return;
         }
 
-        let is_first = before.is_empty() && identities.len() == 1 && !self.options.approval;
+        let is_first = before.is_empty() && identities.len() == 1;
+        if is_first && self.options.approval {
+            pin.first = identities.first().cloned();
+        }
         for identity in &identities {
             // An old commit can still name a replaced identity, so only a list of devices shows that it has returned.
             let has_returned = are_all && !before.contains(identity);
             if pin.trust(identity).is_none_or(|it| it == Trust::Replaced && has_returned) {
-                pin.set(user, identity, self.initial_trust(user, identity, is_first));
+                pin.set(
+                    user,
+                    identity,
+                    self.initial_trust(user, identity, is_first && !self.options.approval),
+                );
             }
         }
 
@@ -181,19 +190,13 @@ impl<C: Crypto> Context<C> {
         self.store_pin(user, pin);
     }
 
-    /// Makes these the user's only approved identities.
-    pub(crate) fn confirm(&mut self, user: &str, identities: &[&str]) {
+    /// Approving a reader confirms no change of identity, because the application may have looked only at the user's name.
+    pub(crate) fn approve_first_use(&mut self, user: &str, identity: &str) {
         let mut pin = self.pinned(user);
-        for known in &mut pin.seen {
-            if known.trust.is_approved() && !self.is_own_identity(user, &known.identity) {
-                known.trust = Trust::Replaced;
-            }
+        if pin.first.take_if(|it| it == identity).is_some() {
+            pin.set(user, identity, self.initial_trust(user, identity, true));
+            self.store_pin(user, pin);
         }
-
-        for identity in identities {
-            pin.set(user, identity, Trust::Confirmed);
-        }
-        self.store_pin(user, pin);
     }
 
     /// Records the application's decision.
@@ -209,11 +212,15 @@ impl<C: Crypto> Context<C> {
         }
 
         if is_confirmed {
-            self.confirm(user, &[identity]);
-        } else {
-            pin.set(user, identity, Trust::Rejected);
-            self.store_pin(user, pin);
+            let earlier = pin
+                .seen
+                .iter_mut()
+                .filter(|it| it.trust.is_approved() && !self.is_own_identity(user, &it.identity));
+            earlier.for_each(|it| it.trust = Trust::Replaced);
         }
+        pin.first.take_if(|it| is_confirmed || it == identity);
+        pin.set(user, identity, if is_confirmed { Trust::Confirmed } else { Trust::Rejected });
+        self.store_pin(user, pin);
         Ok(Value::Null)
     }
 

@@ -110,7 +110,7 @@ fn a_rejected_identity_loses_its_approval_and_gets_no_message_until_it_is_confir
 }
 
 #[test]
-fn two_identities_at_first_sight_are_both_pending_and_need_one_approval() {
+fn two_identities_at_first_sight_stay_pending_even_as_approved_readers() {
     let mut bed = team(ModelCrypto::new(1));
     let impostor = add_impostor(&mut bed);
     bed.send(impostor, ROOM, "forged");
@@ -123,7 +123,7 @@ fn two_identities_at_first_sight_are_both_pending_and_need_one_approval() {
     bed.settle();
     answer(&mut bed, true);
     bed.apps[BOB].outcome(&id).unwrap().unwrap();
-    assert_eq!(bobs_trust_in_ada(&mut bed), [Trust::Confirmed; 2]);
+    assert_eq!(bobs_trust_in_ada(&mut bed), [Trust::Pending; 2]);
 }
 
 #[test]
@@ -138,6 +138,22 @@ fn an_application_that_approves_readers_trusts_no_author_on_first_use() {
     bed.settle();
     answer(&mut bed, true);
     assert!(is_approved(&mut bed, BOB, seq));
+}
+
+#[test]
+fn approving_a_changed_reader_confirms_nothing_and_supplies_no_earlier_text() {
+    let mut bed = team(ModelCrypto::new(1));
+    bed.send(BOB, ROOM, "earlier");
+    let impostor = add_impostor(&mut bed);
+    bed.apps[BOB].options.approval = true;
+    bed.start(BOB);
+    bed.begin(BOB, draft("later"));
+    bed.settle();
+    answer(&mut bed, true);
+
+    bed.start(impostor);
+    assert_eq!(bobs_trust_in_ada(&mut bed), [Trust::FirstUse, Trust::Pending]);
+    assert_eq!(bed.read(impostor, ROOM), ["later"]);
 }
 
 #[test]

@@ -28,7 +28,7 @@ impl<C: Crypto> Room<C> {
             }
 
             let known = self.readers.get(&name).copied();
-            let is_approved = known == Some(true) && cx.is_approved(user, &identity);
+            let is_approved = known == Some(true);
             all.insert(name, is_approved);
             if is_approved {
                 continue;
@@ -67,11 +67,7 @@ impl<C: Crypto> Room<C> {
 
         self.readers.extend(readers.iter().map(|it| (format!("{}{}", it.identity, it.user), true)));
         for reader in readers {
-            // A user can have two identities at once. If each replaced the other, the questions would never end.
-            let approved = self.readers.iter().filter(|(_, is_approved)| **is_approved);
-            let identities = approved.filter_map(|(name, _)| name.strip_suffix(&reader.user));
-            let identities = Vec::from_iter(identities.filter(|it| it.len() == IDENTITY_DIGITS));
-            cx.confirm(&reader.user, &identities);
+            cx.approve_first_use(&reader.user, &reader.identity);
         }
     }
 
