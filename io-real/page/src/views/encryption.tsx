@@ -19,11 +19,12 @@ export function Locked(): ReactElement {
   );
 }
 
-function Revoke({ encryption, device }: { encryption: Encryption; device: string }): ReactNode {
+/** A button that gives way to the text `done` once its action has succeeded. */
+function Action({ verb, done, run }: { verb: string; done: string; run: () => Promise<unknown> }): ReactNode {
   const { attempt } = useChatActions();
-  const [isRevoked, setRevoked] = useState(false);
-  const revoke = (): void => attempt(encryption.revokeDevice(device).then(() => setRevoked(true)));
-  return isRevoked ? "Revoked" : <button type="button" className="tc-pill" onClick={revoke}>Revoke</button>;
+  const [isDone, setDone] = useState(false);
+  const start = (): void => attempt(run().then(() => setDone(true)));
+  return isDone ? done : <button type="button" className="tc-pill" onClick={start}>{verb}</button>;
 }
 
 export function EncryptionButton({ room, encryption }: { room: string; encryption: Encryption }): ReactElement {
@@ -36,8 +37,13 @@ export function EncryptionButton({ room, encryption }: { room: string; encryptio
     for (const { user, role } of (await client.members(room, { limit: MEMBERS_SHOWN })).members) {
       if (user !== self && role !== "banned" && role !== "none") facts[`Safety number with ${user}`] = (await encryption.safetyNumber(user)) ?? "No device yet";
     }
+    // The package of version 0.1.2 lacks the call.
+    for (const { user, identity } of (await encryption.pendingIdentities?.()) ?? []) {
+      const confirm = <Action verb="Confirm" done="Confirmed" run={() => encryption.confirmIdentity(user, identity)} />;
+      facts[`New key ${identity.slice(0, 6)} of ${user}`] = <>{await encryption.safetyNumber(user, identity)} {confirm}</>;
+    }
     for (const { device } of await encryption.devices()) {
-      if (device !== encryption.device) facts[`Your device ${device.slice(0, 6)}`] = <Revoke encryption={encryption} device={device} />;
+      if (device !== encryption.device) facts[`Your device ${device.slice(0, 6)}`] = <Action verb="Revoke" done="Revoked" run={() => encryption.revokeDevice(device)} />;
     }
 
     showDialog(
