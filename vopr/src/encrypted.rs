@@ -29,6 +29,8 @@ impl Counted for Encrypted {
         ("ignored handshakes", 100),
         ("crashes of devices", 200),
         ("damaged stores", 40),
+        ("older stores", 20),
+        ("answers", 100),
         ("restores of the cluster", 1),
     ];
 }

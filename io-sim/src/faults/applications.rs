@@ -16,13 +16,14 @@ const COSTLY_PARTS: [&str; 5] =
 /// About the time that an application's actions take.
 const FAULT_TIME: Duration = Duration::from_secs(5);
 
-/// A store that goes back in time. The product does not survive these faults yet, so only `older=NAMES` enables them.
+/// A store that goes back in time. `older=NAMES` enables these faults in every seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum OlderStore {
     /// The bridge's database.
     Bridge,
     Homeserver,
+    /// Half of the seeds have it without the option.
     Device,
     /// After a fork, clients return to nodes that still serve the old history.
     Cluster,

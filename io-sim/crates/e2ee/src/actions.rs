@@ -21,6 +21,7 @@ impl<S: Suite> Scenario<S> {
         let (user, until) = (self.hosts[at].user.clone(), self.now + self.below(OFFLINE_MS));
         match self.below(100) {
             16..22 if self.has_older_stores => self.put_back_store(network, at),
+            22..25 if self.ledger.revoked_store().is_some() => self.ask_as_thief()?,
             0..16 if self.is_hostile => self.attack()?,
             49..52 if !self.is_changing_members => self.change_rights(&user),
             0..52 => self.send(at, 0, false),

@@ -21,6 +21,7 @@ mod pace;
 mod scenario;
 #[cfg(test)]
 mod tests;
+mod thief;
 
 pub use self::checkers::Violation;
 pub use self::link::{Arrival, Link, Network, number};

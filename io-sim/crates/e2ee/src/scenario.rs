@@ -6,8 +6,8 @@ use std::fmt;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
+use tigerchat_e2ee_core::answers::Answer;
 use tigerchat_e2ee_core::crypto::Crypto;
-use tigerchat_e2ee_core::envelope::ANSWER;
 use tigerchat_e2ee_core::{Cause, Command, Event, Failure, Options, Output, Write};
 
 use crate::backend::{Backend, Log, Written};
@@ -301,7 +301,10 @@ impl<S: Suite> Scenario<S> {
         for call in &output.calls {
             self.ledger.on_call(&self.suite, &self.hosts[at], call)?;
             self.hosts[at].call(network, call);
-            if call.method == "handshake" && bytes(&call.params["data"]).first() == Some(&ANSWER) {
+            if call.method == "handshake"
+                && let Some(answer) = Answer::decode(&bytes(&call.params["data"]))
+            {
+                self.ledger.on_answer(&self.hosts[at], &answer)?;
                 self.count("answers");
             }
         }

@@ -149,6 +149,7 @@ impl Room {
         let mut info = self.bounds();
         info["role"] = member.role.into();
         info["encrypted"] = self.is_encrypted.into();
+        info["retain_bytes"] = self.retain_bytes.to_string().into();
         info["basis"] = self.basis().to_string().into();
         info["first_joined"] = member.first_joined.to_string().into();
         info

@@ -120,11 +120,12 @@ impl Ledger {
             };
 
             // An answer must not mask a fault of the group.
-            let is_present = number >= host.reads_from.max(audit.members[user]) && !absences.covers(point);
+            let is_present = number >= host.reads_from.max(audit.members[user])
+                && !absences.covers(point)
+                && !self.has_lost_erasure(message.drafted, point);
             if is_present || number >= self.calm_from {
                 let is_direct = store.sources.get(message.time).is_some_and(|it| *it != Source::Copied);
-                let is_kept = message.is_held_by(host) || self.has_lost_erasure(message.drafted, point);
-                require(NAME, is_direct && is_kept, || {
+                require(NAME, is_direct && message.is_held_by(host), || {
                     format!("{}, and none from the group; {absences:?}", state())
                 })?;
             }

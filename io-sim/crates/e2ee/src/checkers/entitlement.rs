@@ -1,10 +1,11 @@
-//! Whom a message was meant for, and the part of `encrypted-exclusion` (I85) that no other user's device gets its text.
+//! Whom a message was meant for, and the part of `encrypted-exclusion` (I85) that nobody else gets its text by asking.
 
+use tigerchat_e2ee_core::answers::Answer;
 use tigerchat_e2ee_core::crypto::Crypto;
 use tigerchat_e2ee_core::envelope::MEMBER;
 
 use super::authors::impostor_of;
-use super::{Verdict, require};
+use super::{Ledger, Verdict, require};
 use crate::backend::Log;
 use crate::host::Host;
 
@@ -20,6 +21,14 @@ pub(super) fn was_member(log: &Log, user: &str, seq: u64) -> Option<bool> {
         }
     }
     Some(true)
+}
+
+impl Ledger {
+    pub(crate) fn on_answer(&self, host: &Host<impl Crypto>, answer: &Answer) -> Verdict {
+        require("encrypted-exclusion", self.asks_of_thieves.get(&answer.key) != Some(&self.forks), || {
+            format!("the device {} of {} sends {:?} to a revoked device", host.id, host.user, answer.seqs)
+        })
+    }
 }
 
 /// A device asks for the messages of its user's absences too, because it cannot tell them from others that it has missed.

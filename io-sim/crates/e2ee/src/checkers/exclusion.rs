@@ -54,6 +54,13 @@ impl Ledger {
         }
     }
 
+    /// The store of the latest device whose revocation has ended since the last fork.
+    pub(crate) fn revoked_store(&self) -> Option<&Store> {
+        let is_revoked =
+            |it: &&Theft| it.forks == self.forks && matches!(it.exclusion, Some(Exclusion::FromDraft(_)));
+        self.thefts.iter().rfind(is_revoked).map(|it| &it.store)
+    }
+
     pub(crate) fn exclude(&mut self, owner: &str, exclusion: Exclusion) {
         self.thefts
             .iter_mut()

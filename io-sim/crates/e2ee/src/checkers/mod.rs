@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 use serde_json::Value;
-use tigerchat_e2ee_core::crypto::Crypto;
+use tigerchat_e2ee_core::crypto::{Crypto, Key};
 use tigerchat_e2ee_core::{Command, Draft, Text};
 
 pub(crate) use self::exclusion::Exclusion;
@@ -80,6 +80,8 @@ pub(crate) struct Ledger {
     /// The ciphertext of each key.
     generations: BTreeMap<String, Vec<u8>>,
     thefts: Vec<Theft>,
+    /// The key of each ask of a revoked device, with the number of forks before it.
+    pub(crate) asks_of_thieves: BTreeMap<Key, usize>,
 }
 
 /// The number of the draft with this body.
