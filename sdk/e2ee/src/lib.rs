@@ -11,5 +11,5 @@ pub use tigerchat_e2ee_core::{
 };
 
 #[cfg(feature = "client")]
-pub use self::client::{Decrypted, DeviceInfo, Encryption, Error, Result, Store};
+pub use self::client::{Decrypted, DeviceInfo, Encryption, Error, Result, Sent, Store};
 pub use self::mls::Mls;

@@ -295,7 +295,7 @@ pub enum Event {
         room: String,
         readers: Vec<Reader>,
     },
-    /// A member has no usable device, and cannot read what is sent now.
+    /// A member has no usable device, and reads what is sent now only once this device supplies it.
     Unreachable {
         room: String,
         user: String,

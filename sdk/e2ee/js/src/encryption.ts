@@ -35,6 +35,11 @@ export interface Device {
   unacknowledged: boolean;
 }
 
+export interface Sent extends Committed {
+  /** The members who had no usable device, if there were any. This device supplies the text once they ask for it. */
+  left_out?: string[];
+}
+
 /** A user's device. Its methods never send or show plain text, whatever the server says of a room. */
 export class Encryption {
   /** This device's id. */
@@ -137,11 +142,11 @@ export class Encryption {
   }
 
   /** Resolves when the message is committed, however long that takes. It survives a restart. The server sees `parent` and `mentions`. */
-  async publish(room: string, body: unknown, options: PublishOptions = {}): Promise<Committed> {
+  async publish(room: string, body: unknown, options: PublishOptions = {}): Promise<Sent> {
     return this.#port.run(toCommand(toDraft(room, body, options)));
   }
 
-  async edit(room: string, seq: U64Like, body: unknown, { mentions }: Mentions = {}): Promise<Committed> {
+  async edit(room: string, seq: U64Like, body: unknown, { mentions }: Mentions = {}): Promise<Sent> {
     return this.#port.run(toCommand({ ...toDraft(room, body, { parent: seq, mentions }), is_edit: true }));
   }
 
@@ -199,6 +204,11 @@ export class Encryption {
   /** Resolves when the store has all of a room's messages, erasures and expiries so far. The device also does that by itself. */
   async sync(room: string): Promise<void> {
     await this.#port.run({ sync: [room, null] });
+  }
+
+  /** Has the device ask for all texts of a room that it lacks. The event `imported` reports answers. */
+  async askAgain(room: string): Promise<void> {
+    await this.#port.run({ ask_again: room });
   }
 
   /** Like `client.history`, with decrypted bodies. */

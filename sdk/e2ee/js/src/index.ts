@@ -1,6 +1,6 @@
 export type { Identity, Trust } from "./authors.js";
 export type { PublishOptions } from "./drafts.js";
-export type { Device, Encryption } from "./encryption.js";
+export type { Device, Encryption, Sent } from "./encryption.js";
 export { EncryptionError } from "./errors.js";
 export type { ForwardOptions } from "./files.js";
 export type { EncryptionEvents, Reader } from "./messages.js";

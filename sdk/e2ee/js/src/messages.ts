@@ -38,6 +38,7 @@ export type Command =
   | { send_with: [draft: Draft, options: DraftOptions] }
   | { cursor: string }
   | { cancel: string }
+  | { ask_again: string }
   | { sync: [room: string, until: [seq: number, time: U64] | null] }
   | { approve: [room: string, readers: Reader[], isApproved: boolean] }
   | { identities: string | null }
@@ -71,8 +72,10 @@ interface Notices {
   device_added: { device: string };
   /** One of the user's identities has become pending, or the application has decided about one. */
   trust_changed: { user: string };
-  /** A member has no usable device, and cannot read what is sent now. */
+  /** A member has no usable device, and reads what is sent now only once this device supplies it. */
   unreachable: { room: string; user: string };
+  /** Entries that were unreadable or forwarded may now have other texts. */
+  imported: object;
   /** A member has sent an invalid handshake. */
   ignored: { room: string; author: string };
   /** This device lacks a room's current keys, perhaps because of this author's handshake, and asks for them. */
@@ -97,7 +100,6 @@ interface Events extends Notices {
   unpinned: { room: string };
   approval: { room: string; readers: Reader[] };
   stopped: { error: WireError };
-  imported: object;
 }
 
 export type Event = { [Type in keyof Events]: { type: Type } & Events[Type] }[keyof Events];

@@ -21,6 +21,8 @@ export interface EncryptionOptions {
   adopt?: boolean;
   /** Is asked before anything is encrypted for a room's new readers. Unless it gives `true`, the waiting messages fail. */
   approve?: Approve;
+  /** With `false`, the device neither asks for missed messages nor supplies any. */
+  resend?: boolean;
   /** Closes it, also while it waits to be linked. */
   signal?: AbortSignal;
   /** The URL of `tigerchat-e2ee/device.wasm`, for a bundler that does not find it. */
@@ -43,6 +45,7 @@ export function deviceOptions(client: Client, options: EncryptionOptions): Recor
     evict_after_days: options.evictAfterDays,
     unlock: options.unlock,
     adopt: options.adopt,
+    without_resending: options.resend === false,
     approval: Boolean(options.approve),
   };
 }

@@ -9,6 +9,8 @@ import type { Store, Text } from "./stores/store.js";
 
 /** The sequences that are read from the store at once. */
 const WINDOW = 500;
+/** The entries for which the device asks together. */
+const ASKED_PAGE = 200;
 
 export interface Content extends Authorship {
   body: Json | undefined;
@@ -72,10 +74,12 @@ export class Texts {
 
   /** Waits until the device has read these messages and edits, and gives the content of each. */
   async read(room: string, places: readonly Place[]): Promise<Content[]> {
-    const last = places.map((place) => place.edited ?? place).sort((a, b) => Number(a.seq) - Number(b.seq)).at(-1);
-    if (last) await this.#port.run({ sync: [room, [Number(last.seq), last.time!]] });
+    const wanted = places.flatMap((place) => (place.edited ? [place, place.edited] : place)).sort((a, b) => Number(a.seq) - Number(b.seq));
 
-    const wanted = places.flatMap((place) => (place.edited ? [place, place.edited] : place));
+    // A new device asks for the old texts around each entry that it is told of, and a thread's entries can be far apart.
+    const lastOfPages = new Map(wanted.map((place) => [Math.floor(Number(place.seq) / ASKED_PAGE), place]));
+    await Promise.all([...lastOfPages.values()].map(({ seq, time }) => this.#port.run({ sync: [room, [Number(seq), time!]] })));
+
     const stored = await Promise.all(wanted.map(({ seq }) => this.#stored(room, Number(seq))));
     const texts = new Map((await verify(this.#port, stored.flat())).map((text) => [text.seq, text]));
     return places.map((place) => (place.erased ? { body: undefined } : toContent(currentText(place, texts))));

@@ -13,8 +13,8 @@ test("a new device needs a link or the recovery key, and keeps the safety number
   await assert.rejects(device(t, bob.user, { label: "phone" }), { code: 20001 });
   await assert.rejects(device(t, bob.user, { label: "phone", recoveryKey: ada.recoveryKey }), { code: 20002 });
   await assert.rejects(bob.linkDevice("ABCD"), { code: 20003 });
-  const phone = await device(t, bob.user, { label: "phone", onLinkCode: (code) => bob.linkDevice(code) });
-  const tablet = await device(t, bob.user, { label: "tablet", recoveryKey: `\ufeff${phone.recoveryKey.toLowerCase()}\r\n` });
+  const phone = await device(t, bob.user, { label: "phone", resend: false, onLinkCode: (code) => bob.linkDevice(code) });
+  const tablet = await device(t, bob.user, { label: "tablet", resend: false, recoveryKey: `\ufeff${phone.recoveryKey.toLowerCase()}\r\n` });
   await ada.publish(room, "late");
   for (const added of [phone, tablet]) assert.deepEqual([await bodies(added, room), await added.safetyNumber(ada.user)], [["before_join", "late"], number]);
 
@@ -143,7 +143,7 @@ test("a device that has missed a commit through retention rejoins", async (t) =>
   await bob.publish(room, "first");
   await bob.close();
   for (let count = 0; count < 20; count++) await ada.publish(room, "x".repeat(1000));
-  const back = await device(t, bob.user);
+  const back = await device(t, bob.user, { resend: false });
   assert.equal((await bodies(back, room)).at(-1), "missed_keys");
   await back.publish(room, "back");
   await ada.publish(room, "welcome");

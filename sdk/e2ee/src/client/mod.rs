@@ -5,6 +5,7 @@ mod devices;
 mod driver;
 mod error;
 mod files;
+mod resending;
 mod store;
 
 use std::ops::RangeInclusive;
@@ -22,6 +23,7 @@ pub use self::authors::Decrypted;
 pub use self::devices::DeviceInfo;
 use self::driver::{Driver, Request};
 pub use self::error::{Error, Result};
+pub use self::resending::Sent;
 pub use self::store::Store;
 use crate::{Cause, Command, Device, Draft, Event, Failure, Mls, Options, Reader, SendOptions, Text};
 
@@ -138,7 +140,7 @@ impl Encryption {
 
     /// Like [`Self::send`], for example with an idempotency key.
     pub async fn send_with(&self, draft: Draft, options: SendOptions) -> Result<Receipt> {
-        Ok(serde_json::from_str(&self.run(Command::SendWith(draft, options)).await?.to_string())?)
+        Ok(self.send_reporting(draft, options).await?.receipt)
     }
 
     /// Returns when the store has all of a room's messages, erasures and expiries so far.

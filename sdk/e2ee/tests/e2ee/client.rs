@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use tigerchat_client::{Client, Commands as _, DeviceUpdate, Entry, HistoryQuery, PublishOptions};
-use tigerchat_e2ee::{Cause, Encryption, Error, Event, Options, Store, Unreadable};
+use tigerchat_e2ee::{Cause, Draft, Encryption, Error, Event, Options, SendOptions, Store, Unreadable};
 
 use crate::server::Server;
 
@@ -70,6 +70,7 @@ async fn a_device_is_linked_imports_an_archive_and_is_revoked() {
 
     let mut options = Options::default();
     options.link = true;
+    options.without_resending = true;
     let (new, mut events) = Encryption::start(&client, store(&server, "new"), options).await.unwrap();
     let Some(Event::LinkCode { code }) = events.recv().await else { panic!("expected a code") };
     old.link_device(&code).await.unwrap();
@@ -83,6 +84,24 @@ async fn a_device_is_linked_imports_an_archive_and_is_revoked() {
     assert!(matches!(new.publish("team", "x").await, Err(Error::Refused(it)) if it.is(Cause::DeviceRemoved)));
     assert_eq!(new.local_history("team", 1..=99).await.unwrap(), []);
     assert_eq!(old.devices("ada").await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_member_who_was_left_out_gets_the_message() {
+    let server = Server::start();
+    let (_client, ada) = open(&server, "ada").await;
+    ada.create_room("team", &["bob"]).await.unwrap();
+    let draft = Draft { room: "team".into(), body: Some("1".into()), ..Draft::default() };
+    assert_eq!(ada.send_reporting(draft, SendOptions::default()).await.unwrap().left_out, ["bob"]);
+
+    let (client, bob) = open(&server, "bob").await;
+    bob.close().await.unwrap();
+    let (bob, mut events) =
+        Encryption::start(&client, store(&server, "bob"), Options::default()).await.unwrap();
+    bob.ask_again("team").await.unwrap();
+    while bodies(&client, &bob).await != [Ok(json!(1))] {
+        events.recv().await.unwrap();
+    }
 }
 
 #[tokio::test]

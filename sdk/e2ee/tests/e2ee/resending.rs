@@ -47,6 +47,20 @@ fn a_kept_message_is_read_although_its_welcome_has_expired() {
 }
 
 #[test]
+fn answers_do_not_displace_the_messages_that_they_supply() {
+    let mut bed = team(OpenMls);
+    bed.backend("room_update", json!({"room": ROOM, "retain_bytes": 16_000}));
+    bed.stop(BOB);
+    for _ in 0..12 {
+        bed.send(ADA, ROOM, &"x".repeat(1_000));
+    }
+
+    bed.start(BOB);
+    assert!(bed.read(BOB, ROOM).len() >= 3);
+    assert_eq!(bed.read(BOB, ROOM), bed.read(ADA, ROOM));
+}
+
+#[test]
 fn a_device_that_a_restore_has_lost_reads_what_was_sent_before_its_return() {
     let mut bed = team(ModelCrypto::new(1));
     let backup = bed.server.clone();

@@ -258,6 +258,7 @@ impl<C: Crypto> Room<C> {
         self.reading.waiting.iter_mut().for_each(|it| it.1 = it.1.or(Some(head)));
         self.expect(self.reading.waiting.iter().filter_map(|it| it.1).fold(head, u64::max));
         self.expire(cx, info.number("first"));
+        self.note_retention(info.number("retain_bytes"));
         self.end_import_at(head);
         if self.is_located(cx) && self.state.seq + 1 < info.number("first") {
             // A restored store may have sent some of what has expired.

@@ -18,6 +18,8 @@ export interface Text {
   approved?: boolean;
   /** The user whose device has supplied it without the author's signature. */
   forwarded_by?: string | null;
+  /** The ids of the device's records of whom it was meant for. Without them, only the user's own devices can ask for it. */
+  audiences?: string[];
 }
 
 export type Write =

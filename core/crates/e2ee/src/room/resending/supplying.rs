@@ -27,6 +27,8 @@ use crate::{DAY, SECOND};
 const REQUESTS_MAX: usize = 4 * ASKS_MAX;
 /// The answers to one user in a room within a day. They count against the supplier's stored bytes.
 const ANSWERS_MAX: u32 = 200;
+/// An answer takes at most this part of a room's `retain_bytes`, or it could displace the messages that it supplies.
+const RETENTION_SHARE: u64 = 8;
 /// The time between the turns of two roles. It is longer than the pause between a device's answers.
 const TURN: u64 = 2 * SECOND;
 const SPREAD_PER_READER: u64 = SECOND / 4;
@@ -114,6 +116,8 @@ pub(super) struct Supplying {
     resume_at: u64,
     /// It has texts to supply, and waits for a comparison of the group with the members' devices.
     needs_comparison: bool,
+    /// The size of an answer that suits the room's retention.
+    bytes_max: usize,
 }
 
 impl Supplying {
@@ -124,6 +128,7 @@ impl Supplying {
             turns: BTreeMap::new(),
             resume_at: 0,
             needs_comparison: false,
+            bytes_max: PART_BYTES,
         }
     }
 
@@ -243,6 +248,11 @@ impl<C: Crypto> Room<C> {
 
 /// This device's answers.
 impl<C: Crypto> Room<C> {
+    pub(in crate::room) fn note_retention(&mut self, retain_bytes: u64) {
+        let share = usize::try_from(retain_bytes / RETENTION_SHARE).ok().filter(|it| *it > 0);
+        self.resending.supplying.bytes_max = share.unwrap_or(PART_BYTES);
+    }
+
     pub(in crate::room) fn must_compare_to_supply(&self, now: u64) -> bool {
         self.resending.supplying.needs_comparison && !self.may_encrypt(now)
     }
@@ -363,6 +373,7 @@ impl<C: Crypto> Room<C> {
             copy.filter(|it| size_of::<u16>() + it.len() <= COPIES_MAX).map(|it| copies.push(it)).is_some()
         });
 
+        let bytes_max = cx.options.part_bytes.unwrap_or(PART_BYTES).min(self.resending.supplying.bytes_max);
         let mut count = count_fitting(copies.iter().map(|it| size_of::<u16>() + it.len()));
         while count > 0 {
             supply.keep_newest(count);
@@ -375,7 +386,7 @@ impl<C: Crypto> Room<C> {
             supply.texts.iter().for_each(|it| seqs.add(it.seq));
             let data = self
                 .sign(cx, &Answer { key, is_by_author: supply.role == Role::Author, seqs, copies }.encode());
-            if count == 1 || data.len() <= cx.options.part_bytes.unwrap_or(PART_BYTES) {
+            if count == 1 || data.len() <= bytes_max {
                 self.send_unfenced(cx, &data);
                 return Some(Job::new(Task::Answer(supply), excerpt.span));
             }
