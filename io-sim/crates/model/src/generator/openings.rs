@@ -252,6 +252,11 @@ fn reaction_limit(script: &mut Writer<'_>) {
 fn device_limit(script: &mut Writer<'_>) {
     let [ada, ..] = &script.users();
     (0..=DEVICES_MAX).for_each(|id| script.add_device(ada, id));
+
+    // The free place is not for the removed device.
+    let removal = json!({"device": "0".repeat(32), "permanent": script.setup.has_accounts});
+    script.calls.push(call_as(ada, "device_remove", removal));
+    script.add_device(ada, 0);
 }
 
 fn refusals(script: &mut Writer<'_>) {
