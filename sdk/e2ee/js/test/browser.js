@@ -12,6 +12,9 @@ import { server } from "./support.js";
 const FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"];
 const CURRENT = fileURLToPath(new URL("..", import.meta.url));
 
+/** The options of a test that takes several seconds. */
+export const SLOW = { skip: !process.env.NIGHTLY && "set NIGHTLY=1" };
+
 /** The site's files by path. Any other path is an empty page. */
 const files = new Map();
 const site = createServer(({ url }, response) => {

@@ -10,7 +10,7 @@ import { before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { buildSync, transformSync } from "esbuild";
 import { startDev } from "../../../js/test/dev-server.js";
-import { browser } from "./browser.js";
+import { browser, SLOW } from "./browser.js";
 import { bodies, folder, names, pair, server, until } from "./support.js";
 
 const sdk = (path) => fileURLToPath(new URL(`../../../${path}`, import.meta.url));
@@ -83,7 +83,7 @@ test("the hooks show an encrypted room, and send nothing before there is a devic
   assert.deepEqual(stored.map(({ body }) => body), ['"hi"']);
 });
 
-test("the components work in Vite's server and in its build without settings, also after an offline restart", async (t) => {
+test("the components work in Vite's server and in its build without settings, also after an offline restart", SLOW, async (t) => {
   const vite = await import(new URL("../../../react/node_modules/vite/dist/node/index.js", import.meta.url));
   copyFileSync(sdk("e2ee/js/test/components-page.js"), join(folder, "main.js"));
   writeFileSync(join(folder, "index.html"), '<!doctype html><main style="height: 95vh"></main><script type="module" src="/main.js"></script>');

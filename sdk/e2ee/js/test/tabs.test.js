@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { startDev } from "../../../js/test/dev-server.js";
-import { profile, publish, start, stored, suspend } from "./browser.js";
+import { profile, publish, SLOW, start, stored, suspend } from "./browser.js";
 import { bodies, device, names, server } from "./support.js";
 
 /** A room of ada, who is in Node.js, and of a user with one open tab. */
@@ -54,7 +54,7 @@ test("the tab that sends is asked, and a tab that closes has refused", async (t)
   assert.deepEqual(await bodies(ada, room), ["approved"]);
 });
 
-test("while a tab waits for a link, another shows the code too or uses its own recovery key", async (t) => {
+test("while a tab waits for a link, another shows the code too or uses its own recovery key", SLOW, async (t) => {
   const phone = await device(t, ...names("bob"));
   const open = await profile(t, phone.user);
   const waiting = [await open(), await open()];
@@ -69,7 +69,7 @@ test("while a tab waits for a link, another shows the code too or uses its own r
   assert.equal((await phone.devices()).at(-1).device, id);
 });
 
-test("a suspended leader is replaced, and follows when it resumes", async (t) => {
+test("a suspended leader is replaced, and follows when it resumes", SLOW, async (t) => {
   const { room, ada, open, first } = await firstTab(t);
   const second = await open();
   await start(second);
@@ -101,7 +101,7 @@ test("a store refuses the writes of an earlier claim", async (t) => {
   assert.deepEqual(records, { later: "1" });
 });
 
-test("the default store opens offline, a connected tab takes over, and the application can clear it", async (t) => {
+test("the default store opens offline, a connected tab takes over, and the application can clear it", SLOW, async (t) => {
   const { room, ada, user, open, first, id } = await firstTab(t);
   await publish(first, room, "old");
   await first.close();

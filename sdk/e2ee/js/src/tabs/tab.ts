@@ -54,6 +54,9 @@ export class Tab implements Transport {
       this.#ping();
       try {
         await this.#election.run(this.#port.signal, (term, signal) => this.#lead(term, signal));
+      } catch (error) {
+        // The port must stop sending before the channel is closed.
+        void this.#port.close(error as TigerChatError);
       } finally {
         clearInterval(ticker);
         this.#channel.close();
