@@ -20,26 +20,32 @@ fn body_with(ids: &[AttachmentId]) -> Vec<u8> {
 
 impl Shard {
     fn send_files(&mut self) -> [AttachmentId; 4] {
+        self.send_files_in("old", None)
+    }
+
+    fn send_files_in(&mut self, room: &'static str, basis: Option<u64>) -> [AttachmentId; 4] {
         let ids = [1, 2, 3, 4].map(|byte| {
             let id = AttachmentId { random: [byte; 11], ..AttachmentId::default() };
             let upload = Upload { id, keep_s: 60_u32.into(), ..Upload::default() };
-            let upload =
-                Action::Attachment(Subject { room: "old", ..ZED }, AttachmentChange::Upload(&upload));
+            let upload = Action::Attachment(Subject { room, ..ZED }, AttachmentChange::Upload(&upload));
             let granted = self.execute(&admin_command(upload, None));
             AttachmentId::all(&granted.chain.0[..size_of::<AttachmentId>()])[0]
         });
 
         let body = body_with(&ids);
-        let message = Command::Publish(Publish { body: &body, ..self.message("old") });
-        let guard = Guard { attachments: Some(ids.as_bytes()), ..Guard::default() };
+        let message = Command::Publish(Publish { body: &body, ..self.message(room) });
+        let guard = Guard { attachments: Some(ids.as_bytes()), basis, ..Guard::default() };
         assert_eq!(self.execute(&admin_command(Action::Plain(message), Some(guard))).seq, SEQ);
         ids
     }
 
     fn remove_as_moderator(&mut self, id: &AttachmentId) {
-        let now: Standing =
-            take(&mut self.ask(RepairQuery::Standing { room: "old", user: "" }).items()).unwrap();
-        let edit = Publish { user: "admin", kind: KIND_EDIT, parent: SEQ, ..self.message("old") };
+        self.remove_in("old", None, id);
+    }
+
+    fn remove_in(&mut self, room: &'static str, basis: Option<u64>, id: &AttachmentId) {
+        let now: Standing = take(&mut self.ask(RepairQuery::Standing { room, user: "" }).items()).unwrap();
+        let edit = Publish { user: "admin", kind: KIND_EDIT, parent: SEQ, ..self.message(room) };
         let removal = FileRemoval {
             epoch: now.epoch.get(),
             head: now.head.get(),
@@ -48,7 +54,24 @@ impl Shard {
             ids: id.as_bytes(),
             body: b"1",
         };
-        self.act(Action::Entry(edit, Change::RemoveFile(removal)));
+        self.act_at(basis, Action::Entry(edit, Change::RemoveFile(removal)));
+    }
+
+    fn act_at(&mut self, basis: Option<u64>, action: Action<'_>) {
+        let guard = basis.map(|_| Guard { basis, ..Guard::default() });
+        assert_eq!(self.execute(&admin_command(action, guard)).error, None);
+    }
+
+    fn send_encrypted_files(&mut self) -> [AttachmentId; 4] {
+        let mut list = Vec::new();
+        let members = MemberList::encode([(ZED.user, Role::Owner)], &mut list).unwrap();
+        let create = Change::Create { kind: RoomKind::Private, settings: Settings::default(), members };
+        self.act_at(
+            Some(0),
+            Action::Entry(Publish { kind: create.kind(), ..self.message("secret") }, create),
+        );
+        self.act_at(Some(1), Action::Plain(Command::Publish(self.message("secret"))));
+        self.send_files_in("secret", Some(1))
     }
 
     fn last_body(&self) -> Vec<u8> {
@@ -122,4 +145,18 @@ fn a_repeated_deletion_erases_a_moderators_removal_that_has_outlived_the_message
     assert_eq!(shard.erasures_of_deletion(shard.op, true), [SEQ + 1]);
     assert!(shard.erasures_of_deletion(shard.op, false).is_empty());
     assert!(shard.erasures_of_deletion(1, true).is_empty(), "the name has a new user");
+}
+
+#[test]
+fn a_lost_removal_in_an_encrypted_room_is_only_listed() {
+    let mut old = Shard::new(4);
+    let ids = old.send_encrypted_files();
+    let fork = old.fork();
+    old.remove_in("secret", Some(1), &ids[0]);
+
+    let mut shard = Shard::new(4);
+    shard.send_encrypted_files();
+    let steps = shard.reconcile(&old.witness(fork));
+    assert!(steps.iter().any(|it| matches!(it.verdict, Verdict::LeftOut(why) if why.contains("encrypted"))));
+    assert!(!steps.iter().any(Step::is_repeat));
 }
