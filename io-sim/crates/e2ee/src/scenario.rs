@@ -335,12 +335,12 @@ impl<S: Suite> Scenario<S> {
         let (host, next) = (&mut self.hosts[at], self.ledger.drafts.len());
         match (host.commands.remove(id), outcome) {
             (Some(Command::Describe), Ok(description)) if description["outstanding"] == true => {
-                self.command(at, Command::Ready)
+                self.command(at, Command::Ready);
             }
             (Some(command @ Command::Revoke(_)), Err(error))
                 if error.is(Cause::RoomsOutstanding) || error.is(Cause::RevocationPending) =>
             {
-                self.command(at, command)
+                self.command(at, command);
             }
             (Some(Command::Describe | Command::Ready), Ok(description)) => {
                 delivery::check_ready(host)?;

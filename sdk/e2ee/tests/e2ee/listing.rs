@@ -1,7 +1,9 @@
 //! The start of a device with many rooms, and with a shard that is down.
 
+use data_encoding::BASE64;
 use serde_json::json;
 use tigerchat_e2ee::{Cause, Command, Failure, Input};
+use tigerchat_e2ee_core::envelope::REVOKE;
 use tigerchat_e2ee_scenarios::ModelCrypto;
 
 use crate::bed::{ADA, BOB, Bed, ROOM, team};
@@ -95,6 +97,23 @@ fn a_revocation_reports_a_shard_that_is_down_and_stays_due() {
     bed.stop_intercepting();
     bed.start(BOB);
     assert_eq!(bed.room(FAR_ROOM).head(), far_head + 1);
+}
+
+#[test]
+fn a_revocation_stays_due_in_a_store_that_is_locked_meanwhile() {
+    let mut bed = two_rooms();
+    let phone = bed.add_sibling(BOB);
+    bed.stop(phone);
+    stop_far_shard(&mut bed);
+    bed.run(BOB, Command::Revoke(bed.apps[phone].id.clone())).unwrap_err();
+    bed.backend("device_remove", json!({"user": "bob", "device": bed.apps[BOB].id}));
+    bed.start(BOB);
+
+    bed.stop_intercepting();
+    bed.apps[BOB].options.unlock = true;
+    bed.start(BOB);
+    let mut handshakes = bed.room(FAR_ROOM).entries.iter().filter_map(|it| it["body"]["data"].as_str());
+    assert!(handshakes.any(|it| BASE64.decode(it.as_bytes()).unwrap()[0] == REVOKE));
 }
 
 #[test]

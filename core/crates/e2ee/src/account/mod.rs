@@ -105,6 +105,14 @@ impl Account {
         }
     }
 
+    /// Keeps only what the next device in this store must know of removals. That device may join any identity.
+    pub(crate) fn retire_device(&mut self) {
+        let Registration { revocations, partly_announced, mut siblings, .. } =
+            std::mem::take(&mut *self.stored);
+        siblings.replaced.clear();
+        *self.stored = Registration { revocations, partly_announced, siblings, ..Registration::default() };
+    }
+
     pub(crate) fn save(&mut self, writes: &mut Vec<Write>) {
         self.stored.save(writes);
     }

@@ -5,7 +5,6 @@
 
 use super::Device;
 use crate::SECOND;
-use crate::account::Account;
 use crate::account::linking::RECOVERY_KEY;
 use crate::api::Write;
 use crate::crypto::Crypto;
@@ -96,8 +95,7 @@ impl<C: Crypto> Device<C> {
         self.rooms.values_mut().for_each(|room| room.retire_device(cx));
         cx.packages.remove_all(&|_| true);
         cx.keys.renew_device(&mut cx.crypto);
-        self.account = Account::load(&mut Records::new());
-        cx.out.writes.push(Write::Delete { prefix: "registration".into() });
+        self.account.retire_device();
 
         self.stop(Cause::DeviceRemoved.into());
     }

@@ -76,6 +76,7 @@ impl<C: Crypto> Room<C> {
         let basis = self.state.basis;
         self.fail_drafts(cx, &Cause::DeviceRemoved.into(), &|_| true);
         self.forget_group(cx);
+        self.repeat_asks(cx);
 
         self.state.basis = basis;
         if self.state.standing != Standing::NoGroup {
