@@ -6,8 +6,9 @@ mod client;
 mod mls;
 
 pub use tigerchat_e2ee_core::{
-    Authorship, BODY_MAX, Call, Cause, Command, Device, Draft, Event, Failure, Identity, Input, Options,
-    Output, Reader, Records, SendOptions, Text, Trust, Unreadable, Write,
+    ArchivePart, Authorship, BODY_MAX, BackupState, Call, Cause, Command, Device, Draft, Event, Failure,
+    HistoryCommand, HistoryStatus, Identity, Input, Options, Output, Read, Reader, Records, SendOptions,
+    Text, Trust, Unreadable, Write,
 };
 
 #[cfg(feature = "client")]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::failure::Failure;
+use crate::history::{HistoryCommand, HistoryStatus};
 use crate::sending::SendOptions;
 use crate::trust::Authorship;
 
@@ -93,12 +94,16 @@ pub enum Command {
         identity: String,
     },
     /// Confirms or rejects an identity of a user.
-    Decide { user: String, identity: String, is_confirmed: bool },
+    Decide {
+        user: String,
+        identity: String,
+        is_confirmed: bool,
+    },
     /// Gives the present value of [`Text::approved`] for each of these stored texts.
     Verify(Vec<Authorship>),
     /// Gives a user's `devices`, and the `safety_number`.
     Devices(String),
-    /// Admits the device that shows this code.
+    /// Admits the device that shows this code, and then sends it the history.
     Link(String),
     /// With the device's own id, it is a logout, which empties the store.
     Revoke(String),
@@ -110,6 +115,7 @@ pub enum Command {
     Export(Vec<Text>),
     /// Takes an archive, and its recovery key unless that is the current one. Gives the number of texts that still exist.
     Import(String, Option<String>),
+    History(HistoryCommand),
     /// Like [`Command::Send`].
     SendWith(Draft, SendOptions),
     /// Gives the sequence of the last entry that the device has read in a room. It needs no connection.
@@ -312,6 +318,13 @@ pub enum Event {
     },
     /// Entries that were unreadable may now have texts.
     Imported,
+    HistoryChanged {
+        status: HistoryStatus,
+    },
+    /// The backup or a transfer of history cannot continue now. The device tries again later.
+    HistoryFailed {
+        error: Failure,
+    },
     /// The device does nothing any more.
     Stopped {
         error: Failure,

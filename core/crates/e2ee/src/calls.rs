@@ -22,6 +22,7 @@ pub(crate) enum Lane {
     Planning(String),
     Writing(String),
     Resending(String),
+    Vault(String),
 }
 
 struct Pending {

@@ -71,6 +71,8 @@ pub(crate) struct Context<C> {
     pub(crate) is_listed: bool,
     /// The time of the next such check.
     pub(crate) check_at: u64,
+    /// Texts are arriving from a backup or a link.
+    pub(crate) is_restoring: bool,
 }
 
 impl<C: Crypto> Context<C> {

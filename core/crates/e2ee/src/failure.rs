@@ -64,10 +64,17 @@ causes! {
     RoomInUse = 20022, "room_in_use", "the user can still read this encrypted room";
     RoomsOutstanding = 20023, "rooms_outstanding", "a shard is down: the device notifies its rooms when it is back";
     RevocationPending = 20025, "revocation_pending", "the server has refused a part of the revocation, which stays due: connect with a token for all rooms";
+    RoomsBehind = 20035, "rooms_behind", "these rooms cannot be read to their heads now";
+    BackupPaused = 20036, "backup_paused", "a revoked device knows the recovery key: start a new identity, or enable the backup and accept that";
     IdentityUnknown = 20040, "identity_unknown", "this device has not seen that identity of the user, or it is the device's own";
 }
 
 impl Failure {
+    pub(crate) fn rooms_behind(rooms: &[String]) -> Self {
+        let failure = Self::from(Cause::RoomsBehind);
+        Self { message: format!("{}: {}", failure.message, rooms.join(", ")), ..failure }
+    }
+
     #[must_use]
     pub fn is(&self, cause: Cause) -> bool {
         self.code == cause as u32

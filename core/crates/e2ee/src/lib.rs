@@ -20,6 +20,7 @@ mod device;
 #[doc(hidden)]
 pub mod envelope;
 mod failure;
+mod history;
 #[doc(hidden)]
 pub mod identity;
 mod json;
@@ -34,6 +35,7 @@ pub use self::api::{
 };
 pub use self::device::Device;
 pub use self::failure::{Cause, Failure};
+pub use self::history::{ArchivePart, BackupState, HistoryCommand, HistoryStatus};
 pub use self::sending::SendOptions;
 pub use self::storage::Records;
 pub use self::trust::{Authorship, Identity, Trust};

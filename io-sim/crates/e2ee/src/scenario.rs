@@ -12,6 +12,7 @@ use tigerchat_e2ee_core::{Cause, Command, Event, Failure, Options, Output, Write
 
 use crate::backend::{Backend, Log, Written};
 use crate::checkers::{Exclusion, Ledger, Verdict, custody, delivery, integrity};
+use crate::history::Succession;
 use crate::host::Host;
 use crate::impostor::Impostor;
 use crate::link::{Network, bytes, number};
@@ -58,6 +59,7 @@ pub struct Scenario<S: Suite> {
     pub(crate) hosts: Vec<Host<S::Crypto>>,
     pub(crate) backend: Backend,
     pub(crate) ledger: Ledger,
+    pub(crate) succession: Succession,
     /// The number of the first draft that each member must read.
     pub(crate) members: BTreeMap<String, usize>,
     pub(crate) is_changing_members: bool,
@@ -99,6 +101,7 @@ impl<S: Suite> Scenario<S> {
             hosts: Vec::new(),
             backend: Backend::default(),
             ledger: Ledger::default(),
+            succession: Succession::new(seed),
             is_changing_members: false,
             user_with_other_rights: None,
             expected_refusals: BTreeMap::new(),
@@ -196,6 +199,8 @@ impl<S: Suite> Scenario<S> {
             .hosts
             .iter()
             .find(|it| !it.commands.is_empty() && !it.is_revoked && (it.is_ready || !it.options.link));
+        let busy =
+            busy.or(self.succession.successor.map(|at| &self.hosts[at]).filter(|it| !it.commands.is_empty()));
         if busy.is_some() || !self.backend.is_idle {
             let waiting = || busy.map(|it| format!("{} {} waits for {:?}", it.user, it.id, it.commands));
             return integrity::check_progress(self.now < self.due, || {
@@ -209,6 +214,10 @@ impl<S: Suite> Scenario<S> {
 
         let live = Vec::from_iter((0..self.hosts.len()).filter(|at| self.hosts[*at].is_live()));
         self.due = self.now + CALM_PHASE_MS;
+        if self.phase == Phase::Reading && !self.advance_succession()? {
+            return Ok(false);
+        }
+
         self.phase = match self.phase {
             Phase::Creation | Phase::Actions => {
                 self.due = self.now;
@@ -300,6 +309,7 @@ impl<S: Suite> Scenario<S> {
         output.reads.iter().for_each(|read| host.read(read));
         for call in &output.calls {
             self.ledger.on_call(&self.suite, &self.hosts[at], call)?;
+            self.check_backup_call(at, call)?;
             self.hosts[at].call(network, call);
             if call.method == "handshake"
                 && let Some(answer) = Answer::decode(&bytes(&call.params["data"]))
@@ -312,6 +322,7 @@ impl<S: Suite> Scenario<S> {
     }
 
     fn on_event(&mut self, at: usize, event: Event) -> Verdict {
+        self.on_history_event(at, &event, self.phase <= Phase::Actions);
         match event {
             Event::Done { id, outcome } => return self.on_done(at, &id, outcome),
             Event::Approval { room, readers } => self.command(at, Command::Approve(room, readers, true)),

@@ -4,12 +4,13 @@ import type {
 } from "tigerchat";
 import { ClientError } from "tigerchat";
 import type { DownloadOptions, UploadOptions } from "tigerchat/attachments";
-import { exportTexts, importTexts } from "./archives.js";
+import { type ArchiveSource, type ExportOptions, exportTexts, importTexts, readAll } from "./archives.js";
 import { type PublishOptions, toCommand, toDraft } from "./drafts.js";
 import { closed } from "./errors.js";
 import { type Identity, verify } from "./authors.js";
 import { toFailedEntry } from "./failures.js";
 import { downloadEncrypted, forwardFile, type ForwardOptions, removalDraft, uploadEncrypted } from "./files.js";
+import type { HistoryStatus } from "./history.js";
 import { storeFailed } from "./host.js";
 import type { EncryptionEvents } from "./messages.js";
 import type { Description, Port } from "./port.js";
@@ -270,9 +271,9 @@ export class Encryption {
     return (await this.#port.run<{ safety_number: string | null }>({ devices: user })).safety_number;
   }
 
-  /** Gives the user's identity to the device that shows this code, and resolves with its id. */
-  linkDevice(code: string): Promise<string> {
-    return this.#port.run({ link: code });
+  /** Gives the user's identity to the device that shows this code, and resolves with its id. The history follows. */
+  linkDevice(code: string, { history = true }: { history?: boolean } = {}): Promise<string> {
+    return this.#port.run(history ? { link: code } : { history: { link_only: code } });
   }
 
   /** Removes one of the user's devices. Nothing that is sent after this has resolved is encrypted for it. */
@@ -291,14 +292,49 @@ export class Encryption {
     await this.#port.run({ acknowledge_device: device });
   }
 
-  /** The texts of one room, of several or of all, encrypted under the recovery key. */
-  async exportArchive(rooms: Iterable<string> = this.#port.pinned): Promise<Uint8Array> {
-    const texts = await Promise.all((typeof rooms === "string" ? [rooms] : [...rooms]).map((room) => this.localHistory(room)));
-    return exportTexts(this.#port, texts.flat());
+  /** Makes this device keep the user's backup current. A revoked device knows the recovery key, so after a revocation it needs `acceptRevoked`. */
+  async enableBackup({ acceptRevoked = false }: { acceptRevoked?: boolean } = {}): Promise<void> {
+    await this.#port.run({ history: { enable_backup: { accept_revoked: acceptRevoked } } });
+  }
+
+  /** Stops this device's uploads. The backup stays. */
+  async disableBackup(): Promise<void> {
+    await this.#port.run({ history: "disable_backup" });
+  }
+
+  /** Deletes the backup under the current recovery key, or under an earlier one. */
+  async deleteBackup(recoveryKey?: string): Promise<void> {
+    await this.#port.run({ history: { delete_backup: recoveryKey ?? null } });
+  }
+
+  /** Reads a backup. A device that starts with the recovery key does that by itself. */
+  async restoreBackup(recoveryKey?: string): Promise<HistoryStatus> {
+    await this.#port.run({ history: { restore: recoveryKey ?? null } });
+    return this.#port.run({ history: "flush" });
+  }
+
+  /** Reads all rooms, and resolves when this device has sent, received and backed up all history so far. */
+  async syncHistory(): Promise<HistoryStatus> {
+    await this.#port.run({ history: { catch_up: { rooms: null, partial: false } } });
+    return this.#port.run({ history: "flush" });
+  }
+
+  historyStatus(): Promise<HistoryStatus> {
+    return this.#port.run({ history: "status" });
+  }
+
+  /** Reads one room, several or all to their heads, and gives their texts, encrypted under the recovery key. */
+  exportArchive(rooms?: Iterable<string>, options?: ExportOptions): Promise<Uint8Array> {
+    return readAll(this.streamArchive(rooms, options));
+  }
+
+  /** Like `exportArchive`, in chunks of about 1 MiB. */
+  streamArchive(rooms?: Iterable<string>, options: ExportOptions = {}): AsyncGenerator<Uint8Array, void> {
+    return exportTexts(this.#port, (room, range) => this.localHistory(room, range), rooms, options);
   }
 
   /** Stores an archive's texts, but not those that are erased or expired by now. Resolves with their number. */
-  async importArchive(archive: Uint8Array, recoveryKey?: string): Promise<number> {
+  importArchive(archive: ArchiveSource, recoveryKey?: string): Promise<number> {
     return importTexts(this.#port, archive, recoveryKey);
   }
 

@@ -12,3 +12,5 @@ export { indexedDbStore } from "./stores/indexed-db.js";
 export type { Store, Text, Write } from "./stores/store.js";
 export type { EncryptedInbox } from "./views/inbox.js";
 export type { EncryptedTimeline } from "./views/timeline.js";
+export type { ArchiveSource, ExportOptions } from "./archives.js";
+export type { HistoryStatus } from "./history.js";

@@ -1,5 +1,6 @@
 // What the WebAssembly device takes and gives. `core/crates/e2ee/src/api.rs` describes each.
 import type { RoomEvent, TigerChatError, U64, WireError } from "tigerchat";
+import type { HistoryCommand, HistoryStatus } from "./history.js";
 import type { Text, Write } from "./stores/store.js";
 
 export type Outcome = { Ok: unknown } | { Err: WireError };
@@ -50,6 +51,7 @@ export type Command =
   | { revoke: string }
   | { acknowledge_device: string }
   | "confirm_recovery_key"
+  | { history: HistoryCommand }
   | { export: Text[] }
   | { import: [archive: string, recoveryKey: string | null] };
 
@@ -64,6 +66,10 @@ export type Input =
   | { command: [id: string, command: Command] };
 
 interface Notices {
+  /** The result of `historyStatus` has changed. */
+  history_changed: { status: HistoryStatus };
+  /** The backup or a transfer of history cannot continue now. The device tries again later. */
+  history_failed: { error: WireError };
   /** Someone new can read a room, or is about to. */
   reader: { room: string; reader: Reader };
   /** The user's safety number has changed. */

@@ -1,17 +1,18 @@
 //! A device on a [`Client`] and a [`Store`].
 
+mod archives;
 mod authors;
 mod devices;
 mod driver;
 mod error;
 mod files;
+mod history;
 mod resending;
 mod store;
 
 use std::ops::RangeInclusive;
 use std::sync::mpsc::{Sender, channel};
 
-use data_encoding::BASE64;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -25,7 +26,7 @@ use self::driver::{Driver, Request};
 pub use self::error::{Error, Result};
 pub use self::resending::Sent;
 pub use self::store::Store;
-use crate::{Cause, Command, Device, Draft, Event, Failure, Mls, Options, Reader, SendOptions, Text};
+use crate::{Command, Device, Draft, Event, Mls, Options, Reader, SendOptions, Text};
 
 /// A user's device. It runs until it is dropped, or its client is closed.
 #[derive(Debug)]
@@ -172,7 +173,7 @@ impl Encryption {
         self.member(Command::Devices(user.into()), "safety_number").await
     }
 
-    /// Gives the user's identity to the device that has reported this [`Event::LinkCode`].
+    /// Gives the user's identity to the device that has reported this [`Event::LinkCode`]. The history follows.
     pub async fn link_device(&self, code: &str) -> Result<()> {
         self.run(Command::Link(code.into())).await.map(drop)
     }
@@ -180,23 +181,6 @@ impl Encryption {
     /// Removes another of the user's devices. Nothing that is sent afterwards is encrypted for it.
     pub async fn revoke_device(&self, device: &str) -> Result<()> {
         self.run(Command::Revoke(device.into())).await.map(drop)
-    }
-
-    /// The store's texts, encrypted under the recovery key.
-    pub async fn export_archive(&self) -> Result<Vec<u8>> {
-        let mut texts = Vec::new();
-        for room in self.member::<Vec<String>>(Command::Describe, "rooms").await? {
-            texts.extend(self.local_history(&room, 1..=u64::MAX).await?);
-        }
-        let archive: String = serde_json::from_value(self.run(Command::Export(texts)).await?)?;
-        Ok(BASE64.decode(archive.as_bytes()).map_err(|_| Failure::from(Cause::ArchiveInvalid))?)
-    }
-
-    /// Stores an archive's texts, but not those that are erased or expired by now. Returns their number.
-    pub async fn import_archive(&self, archive: &[u8], recovery_key: Option<&str>) -> Result<u64> {
-        Ok(serde_json::from_value(
-            self.run(Command::Import(BASE64.encode(archive), recovery_key.map(Into::into))).await?,
-        )?)
     }
 
     /// Releases the store. Pending messages stay in it.

@@ -73,7 +73,7 @@ async fn a_device_is_linked_imports_an_archive_and_is_revoked() {
     options.without_resending = true;
     let (new, mut events) = Encryption::start(&client, store(&server, "new"), options).await.unwrap();
     let Some(Event::LinkCode { code }) = events.recv().await else { panic!("expected a code") };
-    old.link_device(&code).await.unwrap();
+    old.link_device_without_history(&code).await.unwrap();
     new.ready().await.unwrap();
     old.publish("team", "late").await.unwrap();
     assert_eq!(bodies(&client, &new).await, [Err(Unreadable::BeforeJoin), Ok(json!("late"))]);
@@ -102,6 +102,45 @@ async fn a_member_who_was_left_out_gets_the_message() {
     while bodies(&client, &bob).await != [Ok(json!(1))] {
         events.recv().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn the_recovery_key_restores_the_backup() {
+    let server = Server::start();
+    let (client, old) = open(&server, "ada").await;
+    old.enable_backup(false).await.unwrap();
+    old.create_room("team", &[]).await.unwrap();
+    old.publish("team", "early").await.unwrap();
+    old.sync_history().await.unwrap();
+
+    let mut options = Options::default();
+    options.recovery_key = Some(old.recovery_key().await.unwrap());
+    old.close().await.unwrap();
+    let new = Encryption::open(&client, store(&server, "new"), options).await.unwrap();
+    new.sync_history().await.unwrap();
+    assert_eq!(bodies(&client, &new).await, [Ok(json!("early"))]);
+}
+
+#[tokio::test]
+async fn an_archive_of_several_parts_is_imported() {
+    let server = Server::start();
+    let (_, ada) = open(&server, "ada").await;
+    ada.create_room("team", &[]).await.unwrap();
+    ada.publish("team", "large").await.unwrap();
+    ada.publish("team", "small").await.unwrap();
+    ada.close().await.unwrap();
+
+    // One text that fills a part is much quicker than a hundred messages.
+    let database = rusqlite::Connection::open(server.folder.path().join("ada")).unwrap();
+    database.execute("UPDATE texts SET text = replace(text, 'large', ?)", ["x".repeat(1 << 20)]).unwrap();
+    drop(database);
+
+    let (_client, ada) = open(&server, "ada").await;
+    let archive = ada.export_archive().await.unwrap();
+    assert!(archive.starts_with(b"tigerchat archive 2\n"));
+    assert_eq!(ada.import_archive(&archive, None).await.unwrap(), 2);
+    let truncated = ada.import_archive(&archive[..38], None).await;
+    assert!(matches!(truncated, Err(Error::Refused(it)) if it.is(Cause::ArchiveInvalid)));
 }
 
 #[tokio::test]

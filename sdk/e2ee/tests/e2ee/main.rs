@@ -1,5 +1,6 @@
 //! Tests with real cryptography. `TIGERCHAT` names the server's binary.
 
+mod archives;
 mod authors;
 mod bed;
 mod claims;
@@ -8,6 +9,7 @@ mod devices;
 mod files;
 mod golden;
 mod hiding;
+mod history;
 mod listing;
 mod mls;
 mod owners;

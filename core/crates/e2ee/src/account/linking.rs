@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::crypto::{Crypto, Key};
 use crate::envelope::hex;
 use crate::failure::Cause;
+use crate::history::{Role, Source, backup_secret, link_secret};
 use crate::identity::{Credential, GRANT, device_id, from_code, identity_key, statement, to_code};
 use crate::json::Members as _;
 
@@ -38,7 +39,11 @@ impl Account {
                 others.is_empty()
                     || others.iter().filter_map(|it| Credential::parse(it)).any(|it| *it.identity == identity)
             };
-            from_code(RECOVERY_KEY, &user, code).filter(is_theirs).ok_or(Cause::RecoveryKeyInvalid)?
+            let secret =
+                from_code(RECOVERY_KEY, &user, code).filter(is_theirs).ok_or(Cause::RecoveryKeyInvalid)?;
+            self.history_source =
+                Some(Source { secret: backup_secret(&cx.crypto, &secret), role: Role::Restore });
+            secret
         } else if is_first || cx.options.new_identity {
             self.replace_devices(cx, listed);
             self.stored.is_key_unsaved = true;
@@ -107,26 +112,38 @@ impl Account {
             }
             return None;
         };
-        cx.crypto
+
+        let secret = cx
+            .crypto
             .decrypt(
                 &seed,
                 &statement(LINK, &cx.keys.user, &id),
                 own.bytes("certificate").strip_prefix(&[GRANT])?,
             )?
             .try_into()
-            .ok()
+            .ok()?;
+        let history = link_secret(&cx.crypto, &secret, &cx.crypto.encryption_key(&seed));
+        self.history_source = Some(Source { secret: history, role: Role::Receiver });
+        Some(secret)
     }
 }
 
-/// The members of the `device_set` that passes the identity to the device with this code, unless that is revoked.
-pub(crate) fn grant(cx: &mut Context<impl Crypto>, code: &str) -> Option<Value> {
+pub(crate) struct Grant {
+    /// The fields of its `device_set`.
+    pub(crate) params: Value,
+    pub(crate) history_secret: Key,
+}
+
+/// Passes the identity to the device with this code, unless that is revoked.
+pub(crate) fn grant(cx: &mut Context<impl Crypto>, code: &str) -> Option<Grant> {
     let bytes: [u8; 48] = from_code(LINK, &cx.keys.user, code)?;
     let (id, key) = bytes.split_last_chunk()?;
     if cx.revoked.contains_key(&(hex(cx.own()?.identity) + &hex(id))) {
         return None;
     }
     let encrypted = cx.crypto.encrypt(key, &statement(LINK, &cx.keys.user, id), &cx.keys.secret)?;
-    Some(
-        json!({"device": hex(id), "version": 1, "certificate": BASE64.encode(&[&[GRANT], &encrypted[..]].concat())}),
-    )
+    Some(Grant {
+        params: json!({"device": hex(id), "version": 1, "certificate": BASE64.encode(&[&[GRANT], &encrypted[..]].concat())}),
+        history_secret: link_secret(&cx.crypto, &cx.keys.secret, key),
+    })
 }

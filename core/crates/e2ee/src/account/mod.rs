@@ -19,6 +19,7 @@ use crate::context::{Context, PrivatePackage};
 use crate::crypto::Crypto;
 use crate::envelope::hex;
 use crate::failure::{Cause, Failure};
+use crate::history::Source;
 use crate::identity::CERTIFICATE_BYTES;
 use crate::json::Members as _;
 use crate::storage::{Records, Stored};
@@ -86,6 +87,8 @@ pub(crate) struct Account {
     /// The server has refused an upload, and the next waits until then.
     upload_at: u64,
     has_shown_code: bool,
+    /// Where a device that has just got its identity finds the history.
+    pub(crate) history_source: Option<Source>,
 }
 
 impl Account {
@@ -102,6 +105,7 @@ impl Account {
             report_at: 0,
             upload_at: 0,
             has_shown_code: false,
+            history_source: None,
         }
     }
 

@@ -4,14 +4,15 @@ use serde_json::{Value, json};
 
 use super::Device;
 use super::revoking::Revoking;
-use crate::account::linking::{RECOVERY_KEY, grant};
+use crate::account::linking::RECOVERY_KEY;
 use crate::api::{Call, Command, Event};
 use crate::archive;
 use crate::calls::Lane;
 use crate::crypto::Crypto;
 use crate::envelope::hex;
 use crate::failure::{Cause, Failure};
-use crate::identity::{Credential, from_code, safety_number, to_code};
+use crate::history::{ArchivePart, HistoryCommand};
+use crate::identity::{Credential, safety_number, to_code};
 use crate::json::Members as _;
 use crate::room::Room;
 use crate::sending::SendOptions;
@@ -40,7 +41,9 @@ impl<C: Crypto> Device<C> {
         match command {
             _ if self.awaited.iter().any(|it| it.0 == id) => {}
             _ if cx.keys.registered == 0 => self.awaited.push((id, Awaited::Turn(command))),
-            Command::Import(..) if is_importing => self.awaited.push((id, Awaited::Turn(command))),
+            Command::Import(..) | Command::History(HistoryCommand::ImportPart(..)) if is_importing => {
+                self.awaited.push((id, Awaited::Turn(command)))
+            }
             Command::Describe if is_cut_off => self.describe(id, true),
             // What is sent from then on must be readable here, even if the application exits at once.
             Command::Describe | Command::Ready
@@ -81,10 +84,7 @@ impl<C: Crypto> Device<C> {
             Command::Devices(other) => {
                 cx.calls.read(Lane::Command(id), "devices", json!({"users": [other, cx.keys.user]}));
             }
-            Command::Link(code) => match grant(cx, &code) {
-                Some(params) => cx.calls.write(Lane::Command(id), "device_set", params),
-                None => cx.done(id, Err(Cause::LinkCodeInvalid.into())),
-            },
+            Command::Link(code) => self.link(id, &code, true),
             Command::AcknowledgeDevice(device) => {
                 self.account.stored.siblings.acknowledge(device);
                 cx.done(id, Ok(Value::Null));
@@ -98,13 +98,11 @@ impl<C: Crypto> Device<C> {
                 self.awaited.push((id, Awaited::Revocation(device)));
             }
             Command::Export(texts) => {
-                let archive = archive::encode(&mut cx.crypto, &cx.keys.secret, &cx.keys.user, texts);
+                let archive = archive::encode(cx, None, texts);
                 cx.done(id, Ok(archive.into()));
             }
-            Command::Import(archive, code) => match self.import(&archive, code.as_deref()) {
-                Ok(()) => self.awaited.push((id, Awaited::Import)),
-                Err(cause) => self.cx.done(id, Err(cause.into())),
-            },
+            Command::Import(archive, code) => self.import(id, None, &archive, code.as_deref()),
+            Command::History(command) => self.on_history_command(id, command),
         }
     }
 
@@ -127,20 +125,21 @@ impl<C: Crypto> Device<C> {
         self.cx.done(id, Ok(description));
     }
 
-    fn import(&mut self, archive: &str, code: Option<&str>) -> Result<(), Cause> {
-        let keys = &self.cx.keys;
-        let secret = code
-            .map_or(Some(keys.secret), |code| from_code(RECOVERY_KEY, &keys.user, code))
-            .ok_or(Cause::RecoveryKeyInvalid)?;
-        for text in
-            archive::decode(&self.cx.crypto, &secret, &keys.user, archive).ok_or(Cause::ArchiveInvalid)?
-        {
-            self.with_room(&text.room.clone(), |room, cx| room.import(cx, text));
+    pub(super) fn import(&mut self, id: String, part: Option<ArchivePart>, data: &str, code: Option<&str>) {
+        let decode = |secret| archive::decode(&self.cx, &secret, part, data).ok_or(Cause::ArchiveInvalid);
+        let texts = match self.recovery_secret(code).and_then(decode) {
+            Ok(texts) => texts,
+            Err(cause) => return self.cx.done(id, Err(cause.into())),
+        };
+
+        for of_room in texts.chunk_by(|one, next| one.room == next.room) {
+            self.with_room(&of_room[0].room, |room, cx| room.import(cx, of_room));
         }
-        Ok(())
+        self.awaited.push((id, Awaited::Import));
     }
 
     pub(super) fn continue_command(&mut self, id: String, call: &Call, outcome: Result<Value, Failure>) {
+        let outcome = self.continue_history_command(&id, call, outcome);
         let awaited = self.awaited.iter().position(|it| it.0 == id).map(|at| self.awaited.remove(at).1);
         let outcome = match (outcome, awaited) {
             (Ok(reply), Some(Awaited::Revocation(device))) => {
@@ -215,7 +214,7 @@ impl<C: Crypto> Device<C> {
                 Awaited::Announcements(command) if is_announced() => self.resume(id, command),
                 Awaited::Revoking(revoking) => self.poll_revocation(id, revoking),
                 Awaited::Announcements(Command::Describe) if self.is_cut_off() => self.describe(id, true),
-                Awaited::Import if !self.rooms.values().any(Room::is_importing) => {
+                Awaited::Import if !self.rooms.values().any(Room::imports_archive) => {
                     let count: u64 = self.rooms.values_mut().map(Room::take_imported).sum();
                     self.cx.emit(Event::Imported);
                     self.cx.done(id, Ok(count.into()));

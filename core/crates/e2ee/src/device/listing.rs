@@ -25,6 +25,8 @@ pub(super) struct Listing {
     is_partial: bool,
     /// It has ended, and some room may not have been read since.
     is_complete: bool,
+    /// Some listing since the last restart has had all rooms.
+    has_listed_all: bool,
     /// The partial listings in a row.
     partial_count: u32,
     /// The encrypted rooms of the listing in flight, and those of the last listing if that was partial.
@@ -54,6 +56,10 @@ impl<C: Crypto> Device<C> {
     pub(super) fn has_announced_where_possible(&self) -> bool {
         let mut reachable = self.listing.reachable.iter().filter_map(|it| self.rooms.get(it));
         self.listing.partial_count >= PARTIAL_MAX && reachable.all(Room::has_announced)
+    }
+
+    pub(super) fn has_listed_all(&self) -> bool {
+        self.listing.has_listed_all
     }
 
     pub(super) fn poll_listing(&mut self) {
@@ -114,7 +120,12 @@ impl<C: Crypto> Device<C> {
     }
 
     fn on_complete_listing(&mut self) {
-        self.listing = Listing { due: self.cx.now + HOUR, is_complete: true, ..Listing::default() };
+        self.listing = Listing {
+            due: self.cx.now + HOUR,
+            is_complete: true,
+            has_listed_all: true,
+            ..Listing::default()
+        };
 
         let stored = &mut *self.account.stored;
         let is_new = std::mem::take(&mut stored.is_new);

@@ -1,6 +1,8 @@
 //! A device: it routes input to the account and the rooms, and collects their output.
 
+mod catch_up;
 mod commands;
+mod history;
 mod listing;
 mod lock;
 mod owner;
@@ -12,6 +14,7 @@ use std::fmt;
 use serde_json::Value;
 
 use self::commands::Awaited;
+use self::history::History;
 use self::listing::Listing;
 use self::lock::Lock;
 use self::owner::OwnerCheck;
@@ -37,6 +40,7 @@ pub struct Device<C: Crypto> {
     plain: BTreeSet<String>,
     listing: Listing,
     reach: Reach,
+    history: History,
     /// The commands that wait for more than one call or room.
     awaited: Vec<(String, Awaited)>,
     stopped: Option<Failure>,
@@ -80,6 +84,7 @@ impl<C: Crypto> Device<C> {
             cluster: String::new(),
             is_listed: false,
             check_at: 0,
+            is_restoring: false,
         };
         let (account, rooms) = (Account::load(records), Room::load_all(records));
         let mut device = Self {
@@ -91,6 +96,7 @@ impl<C: Crypto> Device<C> {
             plain: BTreeSet::new(),
             listing: Listing::default(),
             reach: Reach::Unknown,
+            history: History::load(records),
             awaited: Vec::new(),
             stopped: None,
             set_back: 0,
@@ -129,11 +135,13 @@ impl<C: Crypto> Device<C> {
                 (self.cx.cluster, self.cx.is_listed, self.cx.check_at) = Default::default();
                 self.listing = Listing::default();
                 self.reach = Reach::Unknown;
+                self.interrupt_vaults();
                 self.owner.on_connected();
                 self.rooms.values_mut().for_each(Room::on_connected);
             }
             (Input::Reply(id, outcome), _) => self.on_reply(id, outcome),
             (Input::Texts(id, texts), _) => {
+                self.on_history_texts(id, &texts);
                 self.rooms.values_mut().for_each(|room| room.on_tail(&mut self.cx, id, &texts));
                 self.rooms.values_mut().for_each(|room| room.on_resending_texts(&mut self.cx, id, &texts));
             }
@@ -183,6 +191,7 @@ impl<C: Crypto> Device<C> {
         }
         self.account.poll(&mut self.cx);
         self.poll_commands();
+        self.poll_history();
         self.poll_logout();
     }
 
@@ -197,6 +206,7 @@ impl<C: Crypto> Device<C> {
         }
 
         self.cx.save();
+        self.save_history();
         self.account.save(&mut self.cx.out.writes);
         self.rooms.retain(|_, room| {
             room.save(&mut self.cx.out.writes);
@@ -230,7 +240,9 @@ impl<C: Crypto> Device<C> {
             Lane::Reach => self.on_reach(&outcome),
             Lane::Listing => self.on_rooms(&call, outcome),
             Lane::Command(id) => self.continue_command(id, &call, outcome),
+            Lane::Vault(name) => self.on_vault_reply(&name, &call, outcome),
             Lane::Reading(room) => {
+                self.note_progress(&room, &outcome);
                 if call.method == "room_info" && outcome.as_ref().is_ok_and(|it| it["encrypted"] != true) {
                     self.plain.insert(room.clone());
                 } else {

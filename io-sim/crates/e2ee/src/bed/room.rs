@@ -95,7 +95,7 @@ impl Room {
             "room_info" => return Ok(self.describe(user)),
             "history" => return self.history(params),
             "members" => return Ok(self.list_members()),
-            "subscribe" => return Ok(self.bounds()),
+            "subscribe" | "inbox_set" => return Ok(self.bounds()),
             "publish" | "edit" => self.message(user, method == "edit", params)?,
             "handshake" => self.handshake(params)?,
             "erase" => self.erase(number(&params["seq"]))?,

@@ -7,6 +7,7 @@ pub(crate) mod delivery;
 mod entitlement;
 mod exclusion;
 mod fences;
+pub(crate) mod history;
 pub(crate) mod integrity;
 mod keys;
 

@@ -1,0 +1,107 @@
+//! The first user's backup, and the *successor*: a last device of that user, which gets the history by a link or from the backup.
+
+use tigerchat_e2ee_core::{Call, Command, Event, HistoryCommand, Options, Text};
+
+use crate::checkers::{Verdict, history};
+use crate::scenario::{Scenario, Suite};
+
+/// The first user's first device, which is never revoked.
+const OWNER: usize = 0;
+
+#[derive(Clone, Copy, Default)]
+enum Step {
+    #[default]
+    BackUp,
+    AddSuccessor,
+    Receive,
+    Done,
+}
+
+#[derive(Default)]
+pub(crate) struct Succession {
+    has_backup: bool,
+    /// The owner has revoked a device, and has not accepted that for its backup.
+    is_paused: bool,
+    step: Step,
+    pub(crate) successor: Option<usize>,
+    is_receiving: bool,
+    /// The owner's texts before the successor was added.
+    expected: Vec<Text>,
+}
+
+impl Succession {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { has_backup: !seed.is_multiple_of(3), ..Self::default() }
+    }
+}
+
+impl<S: Suite> Scenario<S> {
+    fn enable_backup(&mut self, at: usize) {
+        self.succession.is_paused &= at != OWNER;
+        self.command(at, Command::History(HistoryCommand::EnableBackup { accept_revoked: true }));
+    }
+
+    /// It precedes the scenario's own handling of the event.
+    pub(crate) fn on_history_event(&mut self, at: usize, event: &Event, takes_actions: bool) {
+        let backs_up =
+            takes_actions && self.succession.has_backup && self.hosts[at].user == self.hosts[OWNER].user;
+        match event {
+            Event::LinkCode { code } if self.succession.successor == Some(at) => {
+                self.command(OWNER, Command::Link(code.clone()));
+            }
+            Event::HistoryChanged { status } if self.succession.successor == Some(at) => {
+                self.succession.is_receiving = status.receiving;
+            }
+            Event::Done { id, outcome: Ok(_) } if backs_up => match self.hosts[at].commands.get(id) {
+                Some(Command::Describe) => self.enable_backup(at),
+                Some(Command::Revoke(_)) => self.succession.is_paused |= at == OWNER,
+                _ => {}
+            },
+            _ => {}
+        }
+    }
+
+    pub(crate) fn check_backup_call(&self, at: usize, call: &Call) -> Verdict {
+        // An older store does not know of the revocation.
+        if at == OWNER && self.succession.is_paused && !self.hosts[at].was_restored {
+            history::check_paused(&self.suite.crypto(), &self.hosts[at].store, call)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the next step once all commands have ended. Returns whether none is left.
+    pub(crate) fn advance_succession(&mut self) -> Verdict<bool> {
+        let has_backup = self.succession.has_backup;
+        let last = self.hosts.len() - 1;
+        self.succession.step = match self.succession.step {
+            Step::BackUp => {
+                self.succession.expected = self.hosts[OWNER].store.texts.values().cloned().collect();
+                if has_backup {
+                    self.enable_backup(OWNER);
+                    self.command(OWNER, Command::History(HistoryCommand::Flush));
+                }
+                Step::AddSuccessor
+            }
+            Step::AddSuccessor => {
+                let user = self.hosts[OWNER].user.clone();
+                let mut options = Options::default();
+                options.link = !has_backup;
+                options.recovery_key = self.recovery_keys.get(&user).filter(|_| has_backup).cloned();
+                self.add_host(&user, options);
+                self.succession.successor = Some(last + 1);
+                Step::Receive
+            }
+            Step::Receive if self.succession.is_receiving => {
+                self.command(last, Command::History(HistoryCommand::Flush));
+                Step::Receive
+            }
+            Step::Receive => {
+                history::check_successor(&self.succession.expected, &self.hosts[last].store)?;
+                self.count(if has_backup { "histories from a backup" } else { "histories from a link" });
+                Step::Done
+            }
+            Step::Done => return Ok(true),
+        };
+        Ok(false)
+    }
+}
