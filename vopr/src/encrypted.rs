@@ -24,6 +24,8 @@ impl Counted for Encrypted {
         ("links", 20),
         ("revocations", 10),
         ("archives", 40),
+        ("histories from a backup", 10),
+        ("histories from a link", 5),
         ("rejoins", 100),
         ("hostile entries", 100),
         ("ignored handshakes", 100),

@@ -13,7 +13,7 @@ test("a new device needs a link or the recovery key, and keeps the safety number
   await assert.rejects(device(t, bob.user, { label: "phone" }), { code: 20001 });
   await assert.rejects(device(t, bob.user, { label: "phone", recoveryKey: ada.recoveryKey }), { code: 20002 });
   await assert.rejects(bob.linkDevice("ABCD"), { code: 20003 });
-  const phone = await device(t, bob.user, { label: "phone", resend: false, onLinkCode: (code) => bob.linkDevice(code) });
+  const phone = await device(t, bob.user, { label: "phone", resend: false, onLinkCode: (code) => bob.linkDevice(code, { history: false }) });
   const tablet = await device(t, bob.user, { label: "tablet", resend: false, recoveryKey: `\ufeff${phone.recoveryKey.toLowerCase()}\r\n` });
   await ada.publish(room, "late");
   for (const added of [phone, tablet]) assert.deepEqual([await bodies(added, room), await added.safetyNumber(ada.user)], [["before_join", "late"], number]);
