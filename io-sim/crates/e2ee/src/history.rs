@@ -85,6 +85,8 @@ impl<S: Suite> Scenario<S> {
             Step::AddSuccessor => {
                 let user = self.hosts[OWNER].user.clone();
                 let mut options = Options::default();
+                // Answers would mask a missing text.
+                options.without_resending = true;
                 options.link = !has_backup;
                 options.recovery_key = self.recovery_keys.get(&user).filter(|_| has_backup).cloned();
                 self.add_host(&user, options);

@@ -71,6 +71,7 @@ export class Host {
     ];
     this.#inputs.unshift(this.#connectionInput());
     signal.addEventListener("abort", () => this.#wake?.());
+    let hasTrapped = false;
     try {
       while (!signal.aborted) {
         const refusals = this.#inputs.splice(0).flatMap((input) => this.#handle(device, input));
@@ -83,9 +84,13 @@ export class Host {
         if (refusals.length + events.length > 0) this.#onEvents([...refusals, ...events]);
         if (this.#inputs.length === 0 && !signal.aborted) await this.#sleep(wake_at - Date.now());
       }
+    } catch (error) {
+      hasTrapped = error instanceof WebAssembly.RuntimeError;
+      throw hasTrapped ? new ClientError("closed", `the WebAssembly device has trapped: ${String(error)}`, error) : error;
     } finally {
       for (const stop of stops) stop();
-      device.free();
+      // A trap leaves the device borrowed, so freeing it would throw and hide the cause.
+      if (!hasTrapped) device.free();
     }
   }
 

@@ -2,7 +2,8 @@
 import assert from "node:assert/strict";
 import { createDecipheriv, createHash, createHmac } from "node:crypto";
 import { test } from "node:test";
-import { bodies, device, pair, until } from "./support.js";
+import { Device } from "../wasm/device.js";
+import { bodies, device, names, pair, until } from "./support.js";
 
 const derive = (secret, label) => createHmac("sha256", secret).update(`${label}\x01`).digest();
 
@@ -54,6 +55,7 @@ test("a backup can be deleted and made again, and has the documented format", as
 
   for (let round = 0; round < 2; round++) {
     await bob.deleteBackup();
+    await bob.deleteBackup();
     await assert.rejects(read(vault), { reason: "room_unknown" });
     await bob.enableBackup();
     await bob.syncHistory();
@@ -92,4 +94,11 @@ test("an archive of more than 8 MiB is exported in parts, and cannot be truncate
   for (const cut of [chunks[0], chunks[0].subarray(0, 30)]) await assert.rejects(next.importArchive(cut), { code: 20004 });
   assert.equal(await next.importArchive(new Blob(chunks)), 3);
   assert.ok((await next.localHistory(room)).every((text) => text.body === body));
+});
+
+test("a trap of the device is reported as such", async (t) => {
+  const bob = await device(t, ...names("bob"));
+  t.mock.method(Device.prototype, "free", () => assert.fail(new Error("the value is borrowed")));
+  t.mock.method(Device.prototype, "handle", () => assert.fail(new WebAssembly.RuntimeError("unreachable")));
+  await assert.rejects(bob.exportArchive(), /has trapped/);
 });

@@ -2,7 +2,7 @@
 
 use data_encoding::BASE64;
 use serde_json::{Value, json};
-use tigerchat_e2ee::{BODY_MAX, Cause, Command, Event, Failure, HistoryCommand, Options};
+use tigerchat_e2ee::{BODY_MAX, Cause, Command, Draft, Event, Failure, HistoryCommand, Options};
 use tigerchat_e2ee_scenarios::bed::{BACKEND, refusal};
 use tigerchat_e2ee_scenarios::{ModelCrypto, Suite, number};
 
@@ -321,4 +321,20 @@ fn a_refused_upload_is_reported_once_and_repeated() {
     bed.stop_intercepting();
     bed.pass(10 * MINUTE);
     assert_eq!(pieces(&bed).len(), 1);
+}
+
+#[test]
+fn a_logout_first_backs_up_the_latest_texts() {
+    let mut bed = with_backup(ModelCrypto::new(1));
+    let options = lose_devices(&mut bed);
+    bed.start(BOB);
+    let draft = Draft { room: ROOM.into(), body: Some(json!("last").to_string()), ..Draft::default() };
+    let send = bed.begin(BOB, Command::Send(draft));
+    while bed.apps[BOB].outcome(&send).is_none() {
+        bed.pass(100);
+    }
+    bed.run(BOB, Command::Revoke(bed.apps[BOB].id.clone())).unwrap();
+
+    let new = bed.add_with("bob", options);
+    assert_eq!(bed.read(new, ROOM), ["last"]);
 }

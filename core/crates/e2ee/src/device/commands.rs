@@ -35,6 +35,11 @@ impl<C: Crypto> Device<C> {
         if let Some((_, outcome)) = self.cx.outcomes.values().find(|it| it.0 == id) {
             return self.cx.done(id, outcome.clone());
         }
+        let is_logout = matches!(&command, Command::Revoke(device) if *device == self.cx.keys.device);
+        if is_logout && self.awaited.iter().all(|it| it.0 != id) && self.delays_logout() {
+            return self.awaited.push((id, Awaited::Turn(command)));
+        }
+
         let is_importing = self.awaited.iter().any(|(_, it)| matches!(it, Awaited::Import));
         let is_cut_off = self.is_cut_off();
         let cx = &mut self.cx;

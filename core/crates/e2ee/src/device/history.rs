@@ -8,7 +8,6 @@ use super::Device;
 use super::catch_up::CatchUp;
 use crate::account::linking::{RECOVERY_KEY, grant};
 use crate::api::{Call, Event, Text};
-use crate::archive;
 use crate::calls::Lane;
 use crate::crypto::{Crypto, Key};
 use crate::failure::{Cause, Failure};
@@ -17,6 +16,10 @@ use crate::identity::from_code;
 use crate::json::Members as _;
 use crate::room::Room;
 use crate::storage::Records;
+use crate::{SECOND, archive};
+
+/// How long a logout waits for uploads.
+const LOGOUT_WAIT: u64 = 30 * SECOND;
 
 #[derive(Default)]
 pub(super) struct History {
@@ -26,6 +29,8 @@ pub(super) struct History {
     /// The commands that wait for all vaults, and those that wait for rooms.
     flushes: Vec<String>,
     pub(super) catch_ups: Vec<CatchUp>,
+    /// The time until which a logout waits.
+    logout_at: Option<u64>,
     /// The status of the last event.
     reported: HistoryStatus,
 }
@@ -108,7 +113,8 @@ impl<C: Crypto> Device<C> {
         if let Some(vault) = self.history.vaults.get_mut(&name) {
             vault.end(&mut self.cx);
         }
-        self.cx.calls.write(Lane::Command(id), "room_delete", json!({"room": name}));
+        let params = json!({"room": name, "idempotency_key": id});
+        self.cx.calls.write(Lane::Command(id), "room_delete", params);
     }
 
     pub(super) fn link(&mut self, id: String, code: &str, sends_history: bool) {
@@ -140,6 +146,22 @@ impl<C: Crypto> Device<C> {
             Err(error) if call.method == "room_delete" && error.name == "room_unknown" => Ok(Value::Null),
             outcome => outcome,
         }
+    }
+
+    /// Whether a logout must wait, because the store may have the only copy of texts that are about to be uploaded.
+    pub(super) fn delays_logout(&mut self) -> bool {
+        let deadline = *self.history.logout_at.get_or_insert_with(|| {
+            self.history.vaults.values_mut().for_each(Vault::flush);
+            self.cx.now + LOGOUT_WAIT
+        });
+        if self.has_uploaded() || self.cx.is_due(deadline) {
+            self.history.logout_at = None;
+        }
+        self.history.logout_at.is_some()
+    }
+
+    fn has_uploaded(&self) -> bool {
+        self.history.vaults.values().filter(|it| it.is_writer()).all(Vault::is_flushed)
     }
 
     pub(super) fn interrupt_vaults(&mut self) {
@@ -181,8 +203,9 @@ impl<C: Crypto> Device<C> {
         }
 
         let is_restoring = self.history.vaults.values().any(Vault::is_restoring);
-        if std::mem::replace(&mut self.cx.is_restoring, is_restoring) != is_restoring {
-            // The rooms have been polled already.
+        let may_log_out = self.history.logout_at.is_some() && self.has_uploaded();
+        if std::mem::replace(&mut self.cx.is_restoring, is_restoring) != is_restoring || may_log_out {
+            // The rooms and the commands have been polled already.
             self.cx.out.wake_at = self.cx.now;
         }
         self.report_history();

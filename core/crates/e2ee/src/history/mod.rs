@@ -99,9 +99,13 @@ pub(crate) fn link_secret(crypto: &impl Crypto, recovery: &Key, link_key: &Key) 
     crypto.derive(recovery, &format!("tigerchat 1 history {}", hex(link_key)))
 }
 
-/// The revoked devices that know the recovery key.
+/// The other revoked devices that know the recovery key.
 pub(crate) fn revoked_devices(cx: &Context<impl Crypto>) -> Vec<String> {
     let Some(identity) = cx.own_identity() else { return Vec::new() };
     let subjects = cx.revoked.range(identity.clone()..);
-    subjects.map_while(|(subject, _)| subject.strip_prefix(&identity)).map(String::from).collect()
+    subjects
+        .map_while(|(subject, _)| subject.strip_prefix(&identity))
+        .filter(|it| *it != cx.keys.device)
+        .map(String::from)
+        .collect()
 }

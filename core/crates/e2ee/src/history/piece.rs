@@ -42,10 +42,11 @@ fn associated_data(text: &Text) -> Vec<u8> {
 impl Item {
     pub(super) fn encrypt(crypto: &mut impl Crypto, key: &Key, text: &Text) -> Option<Self> {
         let plain = format!(
-            "{} {} {} {}",
+            "{} {} {} {} {}",
             text.identity.as_deref().unwrap_or_default(),
             u8::from(text.approved),
             text.forwarded_by.as_deref().unwrap_or_default(),
+            text.audiences.join(","),
             text.body.as_ref()?
         );
         Some(Self {
@@ -70,15 +71,17 @@ impl Item {
             identity: None,
             approved: false,
             forwarded_by: None,
+            audiences: Vec::new(),
         };
         let plain =
             crypto.decrypt_symmetric(&copies::key(crypto, entry)?, &associated_data(&text), &self.copy)?;
 
-        let mut fields = str::from_utf8(&plain).ok()?.splitn(4, ' ');
+        let mut fields = str::from_utf8(&plain).ok()?.splitn(5, ' ');
         let mut field = || fields.next().filter(|it| !it.is_empty()).map(String::from);
         text.identity = field();
         text.approved = field()? == "1";
         text.forwarded_by = field();
+        text.audiences.extend(field().iter().flat_map(|it| it.split(',')).map(String::from));
         text.body = Some(field()?);
         Some(text)
     }

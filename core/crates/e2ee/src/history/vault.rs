@@ -178,7 +178,7 @@ impl Vault {
         matches!(self.role(), Some(Role::Backup { .. }))
     }
 
-    pub(super) fn is_writer(&self) -> bool {
+    pub(crate) fn is_writer(&self) -> bool {
         matches!(self.state.role, Role::Backup { .. } | Role::Sender { .. })
     }
 
@@ -356,7 +356,8 @@ impl Vault {
                     self.delete(cx);
                 } else if self.is_writer() && info["hidden"] != true {
                     // An earlier server lists a vault like any room.
-                    cx.calls.write(self.lane(), "inbox_set", json!({"room": self.name, "hidden": true}));
+                    let params = json!({"room": self.name, "epoch": self.state.epoch, "hidden": true});
+                    cx.calls.write(self.lane(), "inbox_set", params);
                 }
             }
             ("room_info", "room_unknown", _) => self.on_absence(cx),
@@ -383,7 +384,14 @@ impl Vault {
                 self.state.epoch = 0;
                 self.end_pass(cx, None);
             }
-            _ => cx.calls.write(self.lane(), "room_create", json!({"room": self.name})),
+            _ => {
+                let key = hex(&cx.crypto.random()[..16]);
+                cx.calls.write(
+                    self.lane(),
+                    "room_create",
+                    json!({"room": self.name, "idempotency_key": key}),
+                );
+            }
         }
     }
 }

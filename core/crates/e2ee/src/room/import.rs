@@ -128,6 +128,7 @@ impl<C: Crypto> Room<C> {
             let texts =
                 archived.into_iter().chain(copies.filter_map(|it| it.decrypt(&cx.crypto, &self.name, entry)));
             if let Some(text) = texts.min_by_key(|it| !is_verified(it)) {
+                self.keep_audiences(&text);
                 cx.out.writes.push(Write::Text { text });
             }
         }

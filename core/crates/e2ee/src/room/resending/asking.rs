@@ -187,7 +187,7 @@ impl<C: Crypto> Room<C> {
             return None;
         }
         // The pause gathers the misses of one absence, and an import may still bring their texts.
-        if !cx.is_due(*due.get_or_insert(cx.now + PAUSE)) || self.is_importing() {
+        if !cx.is_due(*due.get_or_insert(cx.now + PAUSE)) || self.is_importing() || cx.is_restoring {
             return None;
         }
 
