@@ -28,6 +28,7 @@ impl Counted for Encrypted {
         ("histories from a link", 5),
         ("rejoins", 100),
         ("hostile entries", 100),
+        ("messages of impostors", 3),
         ("ignored handshakes", 100),
         ("crashes of devices", 200),
         ("damaged stores", 40),
