@@ -42,12 +42,12 @@ impl<C: Crypto> Device<C> {
 
         let is_importing = self.awaited.iter().any(|(_, it)| matches!(it, Awaited::Import));
         let is_cut_off = self.is_cut_off();
-        let cx = &mut self.cx;
+        let cx = &self.cx;
         match command {
             _ if self.awaited.iter().any(|it| it.0 == id) => {}
             _ if cx.keys.registered == 0 => self.awaited.push((id, Awaited::Turn(command))),
             Command::Import(..) | Command::History(HistoryCommand::ImportPart(..)) if is_importing => {
-                self.awaited.push((id, Awaited::Turn(command)))
+                self.awaited.push((id, Awaited::Turn(command)));
             }
             Command::Describe if is_cut_off => self.describe(id, true),
             // What is sent from then on must be readable here, even if the application exits at once.
@@ -56,14 +56,22 @@ impl<C: Crypto> Device<C> {
             {
                 self.awaited.push((id, Awaited::Announcements(command)));
             }
+            Command::Describe | Command::Ready if !cx.is_listed => {
+                self.awaited.push((id, Awaited::Turn(command)));
+            }
+            _ => self.execute(id, command),
+        }
+    }
+
+    /// Runs a command whose turn has come.
+    fn execute(&mut self, id: String, command: Command) {
+        let cx = &mut self.cx;
+        match command {
             Command::Send(draft) => self.on_command(id, Command::SendWith(draft, SendOptions::default())),
             Command::SendWith(draft, options) => {
                 self.with_room(&draft.room.clone(), |room, cx| room.queue(cx, id, draft, options));
             }
             Command::Cursor(room) => cx.done(id, Ok(self.rooms.get(&room).map_or(0, Room::cursor).into())),
-            Command::Describe | Command::Ready if !cx.is_listed => {
-                self.awaited.push((id, Awaited::Turn(command)));
-            }
             Command::Describe | Command::Ready => self.describe(id, false),
             Command::Forget(room) => self.with_room(&room, |room, cx| room.forget(cx, id)),
             Command::Cancel(draft) => {
@@ -84,7 +92,7 @@ impl<C: Crypto> Device<C> {
                 cx.done_once(id, outcome);
             }
             Command::Verify(texts) => {
-                cx.done(id, Ok(texts.iter().map(|it| cx.is_text_approved(it)).collect()))
+                cx.done(id, Ok(texts.iter().map(|it| cx.is_text_approved(it)).collect()));
             }
             Command::Devices(other) => {
                 cx.calls.read(Lane::Command(id), "devices", json!({"users": [other, cx.keys.user]}));
