@@ -338,3 +338,16 @@ fn a_logout_first_backs_up_the_latest_texts() {
     let new = bed.add_with("bob", options);
     assert_eq!(bed.read(new, ROOM), ["last"]);
 }
+
+#[test]
+fn an_erasure_replaces_its_piece_and_keeps_the_other_texts() {
+    let mut bed = team(ModelCrypto::new(1));
+    let [erased, _] = ["erased", "kept"].map(|it| bed.send(ADA, ROOM, it));
+    run(&mut bed, BOB, ENABLE).unwrap();
+    let shared = pieces(&bed).remove(0);
+    bed.backend("erase", json!({"room": ROOM, "seq": erased}));
+
+    assert!(!pieces(&bed).contains(&shared));
+    let new = recover(&mut bed);
+    assert_eq!(bed.read(new, ROOM), ["kept"]);
+}
