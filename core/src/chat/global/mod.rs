@@ -9,7 +9,6 @@ mod growth;
 mod immutable;
 mod import;
 mod peers;
-mod removed_files;
 mod withholding;
 
 pub(super) use self::export::{ExportQuery, export};

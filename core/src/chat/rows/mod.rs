@@ -15,6 +15,7 @@ pub(super) mod new_rows;
 pub(super) mod notes;
 pub(super) mod packed;
 pub(super) mod people;
+mod removed_files;
 mod room_mentions;
 mod texts;
 pub(super) mod thread_markers;

@@ -35,7 +35,11 @@ impl Chat {
     }
 
     /// The encoded ids of the files that an edit has removed.
-    pub(super) fn files_removed_by(&self, source: &mut Source<'_>, edit: MessageId) -> Option<Bytes> {
+    pub(in crate::chat) fn files_removed_by(
+        &self,
+        source: &mut Source<'_>,
+        edit: MessageId,
+    ) -> Option<Bytes> {
         self.row(source, &removal_key(edit, &[]))
     }
 
