@@ -222,7 +222,7 @@ def test_a_region_that_is_lost_during_the_upgrade_rejoins(tmp_path, monkeypatch,
 def test_an_erase_that_would_leave_quotes_is_refused(tmp_path, monkeypatch, old):
     for module in (servers, operated):
         monkeypatch.setattr(module, "BINARY", old)
-    with operated.Site(tmp_path / "cluster", "a", flags=["--shards", 1]) as site:
+    with operated.Site(tmp_path / "cluster", "a") as site:
         node = site.start()["a"]
         node.process.kill()
         node.process.wait()
