@@ -27,7 +27,7 @@ impl Store {
             Write::Text { text } => drop(self.room(&text.room).insert(text.seq, text)),
             Write::Erase { room, seq } => self.room(&room).retain(|_, it| it.seq != seq && it.message != seq),
             Write::Confirm { room, seq, time } => {
-                self.room(&room).retain(|_, it| it.seq != seq || it.time == time)
+                self.room(&room).retain(|_, it| it.seq != seq || it.time == time);
             }
             Write::Drop { room, from, to } => self.room(&room).retain(|seq, _| !(from..=to).contains(seq)),
         }

@@ -233,7 +233,7 @@ impl<C: Crypto> Room<C> {
             (_, Ok(page)) => self.resending.job = self.on_excerpt_page(cx, job, page.list("messages")),
             // The server's limit was lowered after the message was sent.
             (Task::Answer(supply), Err(error)) if error.name == "body_too_large" => {
-                self.on_supplied(cx, supply)
+                self.on_supplied(cx, supply);
             }
             (_, Err(error)) if is_outdated(&error) => self.start_over(cx),
             (Task::Ask(_), Err(_)) => self.resending.asking.pause_until(cx.now + HOUR),
