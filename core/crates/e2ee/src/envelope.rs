@@ -9,6 +9,7 @@ pub const MESSAGE: u64 = 1;
 pub const ERASURE: u64 = 2;
 pub const EDIT: u64 = 3;
 pub const MEMBER: u64 = 5;
+pub const SETTINGS: u64 = 6;
 pub const HANDSHAKE: u64 = 7;
 
 /// The first byte of a handshake's data.

@@ -9,7 +9,7 @@ use crate::BODY_MAX;
 use crate::api::{Text, Unreadable, Write};
 use crate::context::Context;
 use crate::crypto::{Crypto, Group as _, Rejection, Signed};
-use crate::envelope::{EDIT, ERASURE, HANDSHAKE, MEMBER, MESSAGE, binding, hex};
+use crate::envelope::{EDIT, ERASURE, HANDSHAKE, MEMBER, MESSAGE, SETTINGS, binding, hex};
 use crate::identity::Credential;
 use crate::json::Members as _;
 
@@ -82,6 +82,7 @@ impl<C: Crypto> Room<C> {
             _ if is_doubted => {}
             MESSAGE | EDIT => self.on_text(cx, entry),
             MEMBER => self.pass_fence(cx, seq),
+            SETTINGS => self.forget_retention(),
             HANDSHAKE => self.on_handshake(cx, entry),
             _ => {}
         }

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use tigerchat_e2ee_core::envelope::{EDIT, ERASURE, HANDSHAKE, MEMBER, MESSAGE, entry_key};
+use tigerchat_e2ee_core::envelope::{EDIT, ERASURE, HANDSHAKE, MEMBER, MESSAGE, SETTINGS, entry_key};
 
 use super::server::{BACKEND, Reply, items, refusal, text};
 use crate::backend::is_fence;
 use crate::link::number;
 
-const SETTINGS: u64 = 6;
 const BODY_MAX: usize = 16 * 1024;
 
 #[derive(Clone, Debug, Default)]

@@ -116,8 +116,8 @@ pub(super) struct Supplying {
     resume_at: u64,
     /// It has texts to supply, and waits for a comparison of the group with the members' devices.
     needs_comparison: bool,
-    /// The size of an answer that suits the room's retention.
-    bytes_max: usize,
+    /// The size of an answer that suits the room's retention. `None` until the room is described.
+    bytes_max: Option<usize>,
 }
 
 impl Supplying {
@@ -128,7 +128,7 @@ impl Supplying {
             turns: BTreeMap::new(),
             resume_at: 0,
             needs_comparison: false,
-            bytes_max: PART_BYTES,
+            bytes_max: None,
         }
     }
 
@@ -250,7 +250,11 @@ impl<C: Crypto> Room<C> {
 impl<C: Crypto> Room<C> {
     pub(in crate::room) fn note_retention(&mut self, retain_bytes: u64) {
         let share = usize::try_from(retain_bytes / RETENTION_SHARE).ok().filter(|it| *it > 0);
-        self.resending.supplying.bytes_max = share.unwrap_or(PART_BYTES);
+        self.resending.supplying.bytes_max = Some(share.unwrap_or(PART_BYTES));
+    }
+
+    pub(in crate::room) fn forget_retention(&mut self) {
+        self.resending.supplying.bytes_max = None;
     }
 
     pub(in crate::room) fn must_compare_to_supply(&self, now: u64) -> bool {
@@ -333,6 +337,11 @@ impl<C: Crypto> Room<C> {
         }
 
         self.admit_asker(cx, &supply.request)?;
+        if self.resending.supplying.bytes_max.is_none() {
+            self.refresh(cx);
+            return None;
+        }
+
         let span = Span { from: supply.texts.first()?.seq, to: supply.texts.last()?.seq };
         Some(self.read_entries(cx, Job::new(Task::Encrypt(supply), span)))
     }
@@ -373,7 +382,7 @@ impl<C: Crypto> Room<C> {
             copy.filter(|it| size_of::<u16>() + it.len() <= COPIES_MAX).map(|it| copies.push(it)).is_some()
         });
 
-        let bytes_max = cx.options.part_bytes.unwrap_or(PART_BYTES).min(self.resending.supplying.bytes_max);
+        let bytes_max = cx.options.part_bytes.unwrap_or(PART_BYTES).min(self.resending.supplying.bytes_max?);
         let mut count = count_fitting(copies.iter().map(|it| size_of::<u16>() + it.len()));
         while count > 0 {
             supply.keep_newest(count);
