@@ -164,7 +164,7 @@ impl Account {
             }
             ("device_remove", Ok(_)) => self.stored.removals.retain(|it| it != call.params.text("device")),
             ("device_remove", Err(error)) => {
-                self.on_refused_removal(cx, call.params.text("device"), error)?
+                self.on_refused_removal(cx, call.params.text("device"), error)?;
             }
             ("device_set", _) if call.params["version"] == LAST_VERSION => {
                 self.stored.removals.clear();
