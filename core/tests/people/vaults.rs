@@ -63,6 +63,7 @@ fn a_limit_on_the_messages_of_each_room_spares_a_vault() {
     let harness = &mut harness();
     let mut ada = owner_of_vault(harness);
     let retain = Retain { tenant: TenantId(1), room: "", user: "operator", messages: Some(1), age_s: None };
+    harness.cluster.register();
     assert_eq!(harness.cluster.request(&[Command::Retain(retain)]).unwrap()[0].error, None);
 
     let page = ada.ok(harness, "history", json!({"room": VAULT, "consistency": "linearizable"}));
