@@ -1,7 +1,5 @@
 //! Devices and key packages.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 use tigerchat_core::shard::lineage::Fork;
 use tigerchat_core::types::{ClusterId, ShardId};
@@ -160,9 +158,8 @@ fn a_device_of_either_release_is_idle_after_ninety_days() {
     ada.ok(harness, "device_set", new_device(2));
     assert_eq!(column_of(&devices(harness, &mut ada), "idle"), json!([null, null]));
 
-    harness.cluster.advance_clock(Duration::from_secs(91 * 86_400));
-    harness.pass(5_000);
-    let mut ada = harness.user(0, "ada");
+    harness.cluster.now.wall.0 += 91 * 86_400 * 1_000_000_000;
+    harness.pass(1_000);
     ada.ok(harness, "device_set", new_device(3));
     assert_eq!(column_of(&devices(harness, &mut ada), "idle"), json!([true, true, null]));
 }

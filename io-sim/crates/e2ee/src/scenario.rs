@@ -369,6 +369,14 @@ impl<S: Suite> Scenario<S> {
                 self.ledger.exclude(&device, Exclusion::FromDraft(next));
                 self.count("revocations");
             }
+            // The command has removed the device, and is repeated on an older store that has never known it.
+            (Some(Command::Revoke(device)), Err(error))
+                if error.is(Cause::DeviceUnknown)
+                    && host.was_restored
+                    && !host.store.records["registration"].contains(&device) =>
+            {
+                self.count("revocations that an older store has forgotten");
+            }
             (Some(Command::Link(_)), Ok(_)) => self.count("links"),
             // A crash has repeated the command after the revocation.
             (Some(Command::Link(_)), Err(error))

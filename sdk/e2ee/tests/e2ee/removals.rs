@@ -204,3 +204,14 @@ fn a_logout_revokes_the_device_and_empties_its_store() {
     assert!(has_revocation(&mut bed) && !is_listed(&bed, PHONE));
     assert!(bed.apps[PHONE].store.records.is_empty() && bed.read(PHONE, ROOM).is_empty());
 }
+
+#[test]
+fn a_device_that_a_backend_has_removed_can_still_be_revoked() {
+    let mut bed = with_lost_phone();
+    remove_phone(&mut bed);
+    bed.run(BOB, revoke_phone(&bed)).unwrap();
+    bed.start(PHONE);
+    assert!(bed.apps[PHONE].store.records.is_empty());
+
+    assert!(bed.run(BOB, Command::Revoke("0".repeat(32))).unwrap_err().is(Cause::DeviceUnknown));
+}

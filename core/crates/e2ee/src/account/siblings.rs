@@ -52,6 +52,10 @@ impl Siblings {
         self.removed.iter().any(|it| it.device == device)
     }
 
+    pub(crate) fn has_seen(&self, device: &str) -> bool {
+        self.known.contains_key(device) || self.is_removed(device)
+    }
+
     pub(crate) fn is_acknowledged(&self, device: &str) -> bool {
         self.known.get(device).is_some_and(|it| it.is_acknowledged)
     }

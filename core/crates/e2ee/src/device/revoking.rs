@@ -38,7 +38,9 @@ impl<C: Crypto> Device<C> {
         let is_own = device == cx.keys.device;
         let is_listed = listed.iter().any(|it| it["device"] == *device);
         let is_repeated = cx.has_revoked(&device);
-        let Some(signed) = cx.sign_revocation(&device).filter(|_| is_listed || is_repeated || is_own) else {
+        // A device that has only been removed still has its texts.
+        let is_known = is_own || is_repeated || self.account.stored.siblings.has_seen(&device);
+        let Some(signed) = cx.sign_revocation(&device).filter(|_| is_listed || is_known) else {
             return cx.done(id, Err(Cause::DeviceUnknown.into()));
         };
 
