@@ -122,6 +122,8 @@ pub(crate) struct Rules {
     pub(crate) weighted_entries: bool,
     /// An entry can cut the expired messages of a range of rooms. Before, it cuts those of all.
     pub(crate) sliced_expiry: bool,
+    /// A shard's first retention rule cuts its room at once. Before, the cut waits for later commands.
+    pub(crate) first_rule_cuts: bool,
     /// The indexes of new runs say which sectors of a block hold a key, and their filters hold stems.
     pub(crate) sector_maps: bool,
     /// Rows record the rooms in which each user has written, and a backfill adds those of earlier history.
@@ -194,6 +196,7 @@ impl Rules {
             texts_on_disk: release >= 4,
             weighted_entries: release >= 4,
             sliced_expiry: release >= 4,
+            first_rule_cuts: release >= 4,
             sector_maps: release >= 4,
             indexes_authors: release >= 4,
             marks_erased_entries: release >= 4,

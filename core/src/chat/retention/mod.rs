@@ -195,6 +195,10 @@ impl Chat {
         self.cut_off(id);
         self.retention.rooms -= u32::from(!before.is_empty());
         self.retention.rooms += u32::from(!policy.is_empty());
+        if turn.rules.first_rule_cuts {
+            // The cut above does nothing while no rule is counted.
+            self.cut_off(id);
+        }
         Ok(self.at_head(turn, id))
     }
 
