@@ -167,7 +167,7 @@ pub(crate) enum Request<'a> {
     Upload(Box<NewUpload>),
     Download(Box<NewDownload>, Consistency),
     Forward(Box<Original>),
-    RemoveFile(MessageFile, Option<Key>, Option<Box<Remainder>>),
+    RemoveFile(MessageFile, Option<Key>, Option<Box<EncryptedEdit>>),
     Reactions(Box<ReactionRange>, Consistency),
 }
 
@@ -178,10 +178,11 @@ pub(crate) struct MessageFile {
     pub(crate) seq: u64,
 }
 
-/// A body without one of its files. In an encrypted room, the author supplies it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Remainder {
-    pub(crate) body: Box<[u8]>,
+/// A body without one of its files. Its author has encrypted it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct EncryptedEdit {
+    pub(crate) basis: u64,
+    pub(crate) data: String,
     /// The preview of that file.
     pub(crate) preview: Option<AttachmentId>,
 }

@@ -17,10 +17,10 @@ mod validate;
 pub(crate) use self::arguments::{Arguments, Given, ListedMember, NOT_A_CHAIN, ReadPosition};
 pub(crate) use self::body::{Text, check_portable, unquote};
 pub(crate) use self::command::{
-    After, ChangeRange, Command, Conditions, Consistency, EncryptionRequest, GlobalRequest, HistoryRange,
-    InboxRange, Login, MemberChange, Mentions, MessageFile, NamePage, NewDownload, NewMessage, NewRoom,
-    NewSettings, NewUpload, Original, PAGE_MAX, PeopleRequest, PresenceMode, Reaction, ReactionRange,
-    Remainder, Request, Since, SubscribeOptions,
+    After, ChangeRange, Command, Conditions, Consistency, EncryptedEdit, EncryptionRequest, GlobalRequest,
+    HistoryRange, InboxRange, Login, MemberChange, Mentions, MessageFile, NamePage, NewDownload, NewMessage,
+    NewRoom, NewSettings, NewUpload, Original, PAGE_MAX, PeopleRequest, PresenceMode, Reaction,
+    ReactionRange, Request, Since, SubscribeOptions,
 };
 pub(crate) use self::cursor::{Cursor, CursorPart};
 pub(crate) use self::floors::Floors;

@@ -12,7 +12,8 @@ use serde_json::value::RawValue;
 use zerocopy::IntoBytes as _;
 
 use super::Call;
-use crate::edge::api::{Consistency, MessageFile, Refusal, Remainder, Right, Served, unquote};
+use crate::edge::api::{Consistency, EncryptedEdit, MessageFile, Refusal, Right, Served, unquote};
+use crate::edge::codec::documents::encrypted_body;
 use crate::edge::upstream::{Answer, Question, Step};
 use crate::errors::ErrorCode;
 use crate::wire::attachments::{AttachmentId, FileRemoval};
@@ -26,13 +27,21 @@ pub(super) const AUTHOR_OR_MODERATOR: &str =
     "removing another user's file needs a moderator whose token has the right `manage`";
 const ONLY_AUTHOR_ENCRYPTS: &str = "only its author can remove an encrypted file: erase the message";
 
+/// A body without one of its files.
+#[derive(Debug, Default)]
+pub(crate) struct Remainder {
+    pub(crate) body: Box<[u8]>,
+    /// The preview of that file.
+    pub(crate) preview: Option<AttachmentId>,
+}
+
 impl Call<'_> {
     #[cold]
     pub(crate) fn remove_file(
         &mut self,
         file: MessageFile,
         key: Option<Key>,
-        edit: Option<Box<Remainder>>,
+        edit: Option<Box<EncryptedEdit>>,
     ) -> Served {
         let span = Span::From(file.seq);
         let query = PageQuery { tenant: self.user.tenant, room: self.room, thread: 0, span, limit: 1 };
@@ -48,7 +57,7 @@ impl Call<'_> {
         &mut self,
         file: MessageFile,
         key: Option<Key>,
-        edit: Option<Box<Remainder>>,
+        edit: Option<Box<EncryptedEdit>>,
         answer: &Answer<'_>,
     ) -> Served {
         if !self.upstream.support.expected_rules().content {
@@ -66,7 +75,9 @@ impl Call<'_> {
 
         let current = found.map(|message| latest_edit(answer).unwrap_or(message));
         let Remainder { body, preview } = match edit {
-            Some(edit) => *edit,
+            Some(edit) => {
+                Remainder { body: encrypted_body(edit.basis, &edit.data).into(), preview: edit.preview }
+            }
             None => current.map(|it| without_file(it.body, &file.id)).unwrap_or_default(),
         };
         let ids = [file.id.as_bytes(), preview.as_ref().map_or(&[][..], |it| it.as_bytes())].concat();

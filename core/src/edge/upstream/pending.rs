@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::edge::api::{
-    Conditions, Mentions, MessageFile, Method, NewDownload, Reaction, Remainder, ReplyTo,
+    Conditions, EncryptedEdit, Mentions, MessageFile, Method, NewDownload, Reaction, ReplyTo,
 };
 use crate::edge::auth::User;
 use crate::types::{ConnectionId, Instant, ShardId, TenantId};
@@ -166,7 +166,7 @@ pub(crate) enum Step {
     Package,
     Download(Box<NewDownload>),
     Forward { original: AttachmentId, to_room: Box<str> },
-    RemoveFile(MessageFile, Option<Key>, Option<Box<Remainder>>),
+    RemoveFile(MessageFile, Option<Key>, Option<Box<EncryptedEdit>>),
     Reactions,
     Blocks,
     Export { user: Box<str>, reads: u32 },

@@ -8,9 +8,8 @@ use zerocopy::IntoBytes as _;
 use super::encryption::data;
 use super::{Valid, consistency, key, message_seq};
 use crate::edge::api::{
-    Arguments, MessageFile, NewDownload, NewUpload, Original, Refusal, Remainder, Request,
+    Arguments, EncryptedEdit, MessageFile, NewDownload, NewUpload, Original, Refusal, Request,
 };
-use crate::edge::codec::documents::encrypted_body;
 use crate::wire::attachments::{ATTACHMENTS_MAX, AttachmentId};
 use crate::wire::hex;
 
@@ -71,9 +70,9 @@ pub(crate) fn attachment_remove<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     Ok(Request::RemoveFile(file, key(members)?, encrypted_edit(members)?))
 }
 
-fn encrypted_edit(members: &dyn Arguments<'_>) -> Result<Option<Box<Remainder>>, Refusal> {
+fn encrypted_edit(members: &dyn Arguments<'_>) -> Result<Option<Box<EncryptedEdit>>, Refusal> {
     let Some(basis) = members.number("basis")? else { return Ok(None) };
     let wrong = Refusal::of_member("preview", "must be an id from `upload`");
     let preview = members.text("preview")?.map(|id| AttachmentId::parse(&id).ok_or(wrong)).transpose()?;
-    Ok(Some(Box::new(Remainder { body: encrypted_body(basis, &data(members)?).into(), preview })))
+    Ok(Some(Box::new(EncryptedEdit { basis, data: data(members)?.into(), preview })))
 }
