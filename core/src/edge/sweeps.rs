@@ -61,6 +61,8 @@ pub struct StoreReport {
     pub has_foreign: bool,
     /// Some removals wait, because the store keeps versions of their objects.
     pub has_locked: bool,
+    /// Removals wait, because a fork has replaced the edge's history.
+    pub is_abandoned: bool,
 }
 
 #[derive(Debug)]
@@ -176,6 +178,7 @@ impl Sweeps {
         let mut report = StoreReport::default();
         for pass in &self.passes {
             report.store = report.store.max(pass.custody.state);
+            report.is_abandoned |= pass.custody.is_abandoned;
             report.has_foreign |= pass.withheld.foreign > 0 || pass.withheld_before.foreign > 0;
             report.has_locked |= pass.withheld.locked > 0 || pass.withheld_before.locked > 0;
         }
@@ -381,6 +384,7 @@ impl Sweeper<'_> {
     fn viewpoint(&self) -> Option<Viewpoint> {
         Some(Viewpoint {
             cluster: self.env.config.cluster,
+            history: self.env.cluster(),
             store: self.env.attachments.as_ref()?.identity?,
             is_standby: self.is_standby(),
             is_doubted: self.all.report().store > StoreMatch::Same,

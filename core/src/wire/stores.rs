@@ -32,6 +32,12 @@ pub fn witness_marker(witness: u64) -> String {
     format!("{WITNESS_MARKERS}{witness:016x}")
 }
 
+/// The marker that shows that a fork has replaced the history in which clients saw `cluster` under the id `history`.
+#[must_use]
+pub fn abandoned_marker(cluster: ClusterId, history: ClusterId) -> String {
+    format!("{MARKERS}abandoned/{cluster}-{history}")
+}
+
 /// The low bits of the original id of the cluster that took an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin(pub u16);

@@ -10,7 +10,7 @@ use crate::edge::config::{AttachmentLimits, Attachments};
 use crate::edge::methods::Call;
 use crate::edge::sweeps::{LookedUp, Lookup, Removal, StoreReport, StoreResult, Sweeper};
 use crate::edge::upstream::Step;
-use crate::types::{ShardId, TenantId};
+use crate::types::{ClusterId, ShardId, TenantId};
 use crate::wire::attachments::AttachmentId;
 use crate::wire::chat::Outcome;
 use crate::wire::rooms::Action;
@@ -57,6 +57,14 @@ impl Edge {
     #[must_use]
     pub fn store_report(&self) -> StoreReport {
         self.sweeps.report()
+    }
+
+    /// The ids that clients saw before each fork. The IO layer must write the
+    /// [`abandoned_marker`](crate::wire::stores::abandoned_marker) of each.
+    #[doc(hidden)]
+    pub fn abandoned_histories(&self) -> impl Iterator<Item = ClusterId> {
+        let forks = self.env.lineage().forks();
+        core::iter::once(self.env.config.cluster).chain(forks.iter().map(|fork| fork.id)).take(forks.len())
     }
 
     /// Each tenant's bytes of attachments as of the last sweeps, and its limits.

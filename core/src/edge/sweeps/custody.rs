@@ -1,7 +1,7 @@
 //! What an edge may do with a shard's objects: whether its store is the shard's, and whose the objects are.
 //!
 //! Invariant: an edge removes an object only from the store that the shard has recorded, and only if that store has just
-//! shown this cluster to be the object's owner (I101).
+//! shown this cluster to be the object's owner, and no fork to have replaced the edge's history (I101).
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -9,7 +9,9 @@ use alloc::vec::Vec;
 use zerocopy::FromBytes as _;
 
 use crate::types::ClusterId;
-use crate::wire::stores::{ObjectName, Origin, RecordChange, StoreIdentity, StoreRecord, witness_marker};
+use crate::wire::stores::{
+    ObjectName, Origin, RecordChange, StoreIdentity, StoreRecord, abandoned_marker, witness_marker,
+};
 
 /// Objects whose start the IO layer must read, and report with [`Edge::lookup_ended`](crate::edge::Edge::lookup_ended).
 #[derive(Clone, Debug)]
@@ -48,6 +50,8 @@ pub enum StoreMatch {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Viewpoint {
     pub(super) cluster: ClusterId,
+    /// The cluster's id since the last fork that the edge knows.
+    pub(super) history: ClusterId,
     pub(super) store: StoreIdentity,
     pub(super) is_standby: bool,
     /// Another shard's files are not in this store.
@@ -66,6 +70,8 @@ pub(super) struct Custody {
     pub(super) state: StoreMatch,
     /// The origins that this pass has found to be another cluster's.
     pub(super) foreign: Vec<Origin>,
+    /// At the last page with removals, the store showed a fork that this edge does not know.
+    pub(super) is_abandoned: bool,
     /// The record in the last page, unless the shard's release has none, and the samples that came with it.
     record: Option<StoreRecord>,
     samples: Vec<ObjectName>,
@@ -91,6 +97,9 @@ impl Custody {
     /// The objects to look up before a page with removals of these origins can be judged.
     pub(super) fn questions(&self, edge: Viewpoint, origins: &[Origin]) -> Vec<String> {
         let mut objects: Vec<String> = origins.iter().map(|origin| origin.marker()).collect();
+        if !origins.is_empty() {
+            objects.push(abandoned_marker(edge.cluster, edge.history));
+        }
         let Some(record) = self.record else { return objects };
 
         if record.is_set() {
@@ -107,6 +116,14 @@ impl Custody {
 
     /// `results` answer [`Self::questions`].
     pub(super) fn judge(&mut self, edge: Viewpoint, origins: &[Origin], results: &[LookedUp]) -> Judgment {
+        if let Some(marker) = result_for(results, &abandoned_marker(edge.cluster, edge.history)) {
+            self.is_abandoned = marker.content.is_some();
+        }
+        // The new history may serve what has ended in this one.
+        if self.is_abandoned && !origins.is_empty() {
+            return Judgment::Stop;
+        }
+
         for origin in origins {
             let marker = result_for(results, &origin.marker());
             if !marker.is_some_and(|it| origin.is_owned_by(edge.cluster, it.content.as_deref())) {
