@@ -107,7 +107,7 @@ func featureOf(method string) string {
 	switch method {
 	case "attention":
 		return FeatureAttention
-	case "forward", "attachment_remove", "reactions":
+	case "forward", "attachment_remove", "reactions", "upload_cancel":
 		return FeatureContent
 	case "changes":
 		return FeatureChanges

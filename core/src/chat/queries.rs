@@ -224,8 +224,10 @@ fn attachment_query(
         AttachmentQuery::Find { tenant, room, id, seq } => {
             let room = readable(chat, asker, tenant, room, blocks, answer)?;
             let room = room.filter(|room| !refuses_text(chat, asker, *room, answer));
-            room.map_or(Ok(()), |room| attachments::find(chat, room, id, seq, blocks, answer))
+            let is_backend = asker.is_some_and(|it| it.is_admin);
+            room.map_or(Ok(()), |room| attachments::find(chat, room, id, seq, is_backend, blocks, answer))
         }
+        AttachmentQuery::Usage { tenant, owner } => attachments::usage(chat, tenant, owner, blocks, answer),
         AttachmentQuery::List { cursor } => attachments::list(chat, cursor, blocks, answer),
         AttachmentQuery::Sweep { sweep, cursor } => attachments::sweep(chat, sweep, cursor, blocks, answer),
     }

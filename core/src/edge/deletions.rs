@@ -402,12 +402,11 @@ impl Deleter<'_> {
                 };
                 self.submit(shard, job, Action::Moderate(erase), Some(guard))
             }
-            AccountItem::Texts(room) => self.submit(
-                shard,
-                job,
-                Action::Person(Subject { tenant, room, user }, PersonChange::ClearTexts),
-                None,
-            ),
+            AccountItem::Texts(room) => {
+                let keeps_files = room.is_empty() && !job.state.mode.erases();
+                let change = if keeps_files { PersonChange::EndUploads } else { PersonChange::ClearTexts };
+                self.submit(shard, job, Action::Person(Subject { tenant, room, user }, change), None)
+            }
             AccountItem::Profile(_)
             | AccountItem::Kept(_)
             | AccountItem::Affected(..)

@@ -151,6 +151,9 @@ pub(crate) enum UploadLimit {
     TenantBytes = 1,
     UserBytes = 2,
     Unused = 3,
+    UnusedBytes = 4,
+    /// Only an edge finds this one exceeded.
+    UserTotal = 5,
 }
 
 /// The values of [`Garbage::removes`] besides zero. The second is for a file that nobody has erased, whose removal an edge
@@ -198,9 +201,22 @@ pub enum AttachmentChange<'a> {
         delay_s: u32,
     },
     Record(&'a RecordChange),
+    /// Like `Upload`, with the most bytes of the user's unused uploads. The outcome's `seq` is the second at which it is due.
+    LimitedUpload {
+        upload: &'a Upload,
+        unused_most: u64,
+    },
+    /// Ends an upload, if it is the user's and unused.
+    Cancel(&'a AttachmentId),
 }
 
 impl<'a> AttachmentChange<'a> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_cancellation(&self) -> bool {
+        matches!(self, Self::Cancel(_))
+    }
+
     /// The command for a change that concerns no single room.
     pub(crate) fn of_shard(self) -> RoomCommand<'a> {
         let subject = Subject { tenant: TenantId(0), room: "", user: "" };
@@ -215,10 +231,16 @@ impl<'a> AttachmentChange<'a> {
             Self::Forget(garbage) => (2, garbage),
             Self::Postpone { garbage, .. } => (3, garbage),
             Self::Record(change) => (4, change.as_bytes()),
+            Self::LimitedUpload { upload, .. } => (5, upload.as_bytes()),
+            Self::Cancel(id) => (6, id.as_bytes()),
         };
         out.put_u8(code)?;
         out.put_long(bytes)?;
-        if let Self::Postpone { delay_s, .. } = *self { out.put_u32(delay_s) } else { Ok(()) }
+        match *self {
+            Self::Postpone { delay_s, .. } => out.put_u32(delay_s),
+            Self::LimitedUpload { unused_most, .. } => out.put_u64(unused_most),
+            _ => Ok(()),
+        }
     }
 
     #[cold]
@@ -228,6 +250,11 @@ impl<'a> AttachmentChange<'a> {
             (2, garbage) => Ok(Self::Forget(garbage)),
             (3, garbage) => Ok(Self::Postpone { garbage, delay_s: fields.u32()? }),
             (4, change) => RecordChange::ref_from_bytes(change).map(Self::Record).map_err(|_| Malformed),
+            (5, upload) => {
+                let upload = Upload::ref_from_bytes(upload).map_err(|_| Malformed)?;
+                Ok(Self::LimitedUpload { upload, unused_most: fields.u64()? })
+            }
+            (6, id) => AttachmentId::ref_from_bytes(id).map(Self::Cancel).map_err(|_| Malformed),
             _ => Err(Malformed),
         }
     }
@@ -261,7 +288,8 @@ impl Sweep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AttachmentQuery<'a> {
     /// The head has `older` if an attachment is served. If only another region can have its row, the answer has the
-    /// entry `seq` instead. From release 4, the numbers of a served one are its size and 1.
+    /// entry `seq` instead. From release 4, the numbers of a served one are its size and 1. A backend that gives no `seq`
+    /// also finds an unused upload, with 2 in place of 1.
     Find { tenant: TenantId, room: &'a str, id: &'a AttachmentId, seq: u64 },
     /// Three items: the next cursor, each tenant's stored bytes, and [`Garbage`]. The first and the last cursor are empty.
     /// The head has `older` if an upload is due by the edge's time, but not yet by the shard's.
@@ -269,11 +297,14 @@ pub(crate) enum AttachmentQuery<'a> {
     Sweep { sweep: &'a Sweep, cursor: &'a [u8] },
     /// An [`AttachmentPage`](super::stores::AttachmentPage). The head has `older` if the shard is under a directory.
     List { cursor: &'a [u8] },
+    /// The head's numbers are the bytes of a user's attachments, and of the unused ones among them.
+    Usage { tenant: TenantId, owner: u64 },
 }
 
 const FIND: u8 = 31;
 const SWEEP: u8 = 32;
 const LIST: u8 = 45;
+const USAGE: u8 = 46;
 
 impl<'a> AttachmentQuery<'a> {
     #[cold]
@@ -285,6 +316,11 @@ impl<'a> AttachmentQuery<'a> {
                 out.put_u32(tenant.0)?;
                 out.put_short(room.as_bytes())?;
                 out.put_u64(seq)
+            }
+            Self::Usage { tenant, owner } => {
+                out.put_u8(USAGE)?;
+                out.put_u32(tenant.0)?;
+                out.put_u64(owner)
             }
             Self::List { cursor } => out.put_u8(LIST).and_then(|()| out.put(cursor)),
             Self::Sweep { sweep, cursor } => {
@@ -302,6 +338,11 @@ impl<'a> AttachmentQuery<'a> {
                 let mut fields = Reader::new(rest);
                 let (tenant, room, seq) = (TenantId(fields.u32()?), fields.short_str()?, fields.u64()?);
                 fields.finish().map(|()| Self::Find { tenant, room, id, seq })
+            }
+            Some((&USAGE, rest)) => {
+                let mut fields = Reader::new(rest);
+                let query = Self::Usage { tenant: TenantId(fields.u32()?), owner: fields.u64()? };
+                fields.finish().map(|()| query)
             }
             Some((&LIST, cursor)) if cursor.len() <= CURSOR_MAX => Ok(Self::List { cursor }),
             Some((&SWEEP, rest)) => {

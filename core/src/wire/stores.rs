@@ -23,6 +23,8 @@ pub const MARKERS: &str = "tigerchat/";
 pub const CLUSTER_MARKERS: &str = "tigerchat/clusters/";
 /// With an [`Origin`], the marker that names the owner of that origin's objects.
 pub const OWNER_MARKERS: &str = "tigerchat/owners/";
+/// The prefix of each [`abandoned_marker`].
+pub const ABANDONED_MARKERS: &str = "tigerchat/abandoned/";
 /// The prefix of each [`witness_marker`].
 pub const WITNESS_MARKERS: &str = "tigerchat/edges/";
 
@@ -35,7 +37,7 @@ pub fn witness_marker(witness: u64) -> String {
 /// The marker that shows that a fork has replaced the history in which clients saw `cluster` under the id `history`.
 #[must_use]
 pub fn abandoned_marker(cluster: ClusterId, history: ClusterId) -> String {
-    format!("{MARKERS}abandoned/{cluster}-{history}")
+    format!("{ABANDONED_MARKERS}{cluster}-{history}")
 }
 
 /// The low bits of the original id of the cluster that took an upload.

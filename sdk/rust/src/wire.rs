@@ -1229,7 +1229,6 @@ pub struct Subscription {
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
-#[cfg(test)]
 pub struct Applied {
     #[serde(deserialize_with = "tigerchat_protocol::client::json::number")]
     pub op: u64,
@@ -1937,6 +1936,13 @@ pub struct ForwardRequest {
     /// Its message. A global room needs it for a file from another region.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from_seq: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, serde::Serialize)]
+#[non_exhaustive]
+pub struct UploadCancelRequest {
+    pub room: String,
+    pub attachment: String,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]

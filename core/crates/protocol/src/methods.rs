@@ -263,6 +263,8 @@ methods! {
         [room key idempotency_key seq attachment epoch basis data preview]
     Reactions       reactions         Room       Read          (Content)     (Repeatable)
         [room seq emoji after limit floor floors consistency epoch]
+    UploadCancel    upload_cancel     Room       Write         (Content)     (Repeatable)
+        [room attachment]
 }
 
 impl Method {
@@ -303,7 +305,7 @@ impl Method {
             Self::Erase => &["emoji"],
             Self::Edit => &["attachments"],
             Self::Upload => &["type"],
-            Self::Forward => &["epoch"],
+            Self::Forward | Self::UploadCancel => &["epoch"],
             Self::AttachmentRemove => &["attachments", "body", "expect_seq"],
             Self::Signal => &["users", "epoch"],
             Self::RoomDelete => &["seq", "user"],

@@ -45,7 +45,7 @@ impl Chat {
         rows.remove(&key_of(Tag::Attached as u8, old.message(), id.as_bytes()));
         rows.remove(&due_key(old.due_s, id));
 
-        rows.put(&attachment_key(tenant, id), Life::ENDLESS, &Attachment { due_s, ..old }.pack());
+        rows.put(&attachment_key(tenant, id), Life::ENDLESS, &Attachment { due_s, ..old }.to_row());
         rows.put(&due_key(due_s, id), Life::ENDLESS, &index);
         rows.put(&owner_key(Tag::Postponed, tenant, old.owner, id.as_bytes()), Life::ENDLESS, &index);
         rows.put(&key_of(Tag::Expired as u8, old.message(), id.as_bytes()), Life::ENDLESS, &index);
@@ -83,6 +83,7 @@ impl Chat {
     /// Ends the delay for a user who is being erased. The deletion's search cannot find these files, whose messages are gone.
     #[cold]
     pub(in crate::chat) fn erase_delayed_files(&mut self, turn: Turn, subject: Subject<'_>) -> Done {
+        self.end_uploads(turn, subject).map_err(|error| turn.refused(error))?;
         if self.has_files(&mut Source::fetched(), subject.tenant, subject.user) {
             self.check_row_space(Claim::Reserve).map_err(|error| turn.refused(error))?;
             let key = owner_key(Tag::ErasedOwner, subject.tenant, fingerprint(subject.user), &[]);

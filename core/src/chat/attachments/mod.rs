@@ -9,11 +9,13 @@ mod delay;
 mod record;
 mod returned;
 mod sweep;
+mod unused;
 
 use zerocopy::IntoBytes as _;
 
 pub(super) use self::record::list;
 pub(super) use self::sweep::sweep;
+pub(super) use self::unused::usage;
 use super::answer::{begin, refuse};
 use super::ids::{Position, RoomId, Seq};
 use super::rows::attachments::{Attachment, TENANT, attachment_key, due_key};
@@ -55,7 +57,7 @@ impl Chat {
         match change {
             AttachmentChange::Upload(upload) => {
                 let room = self.checked_room(turn, subject)?;
-                self.begin_upload(turn, room, subject, upload).map_err(|refusal| refusal.outcome(turn))
+                self.begin_upload(turn, room, subject, upload, None).map_err(|refusal| refusal.outcome(turn))
             }
             AttachmentChange::Forget(garbage) => self.forget_garbage(turn, Garbage::all(garbage), None),
             _ if !turn.rules.recorded_stores => Err(turn.refused(ErrorCode::UpgradePending)),
@@ -63,6 +65,13 @@ impl Chat {
                 self.forget_garbage(turn, Garbage::all(garbage), Some(delay_s))
             }
             AttachmentChange::Record(change) => self.record_store(turn, change),
+            _ if !turn.rules.tracked_uploads => Err(turn.refused(ErrorCode::UpgradePending)),
+            AttachmentChange::LimitedUpload { upload, unused_most } => {
+                let room = self.checked_room(turn, subject)?;
+                self.begin_upload(turn, room, subject, upload, Some(unused_most))
+                    .map_err(|refusal| refusal.outcome(turn))
+            }
+            AttachmentChange::Cancel(id) => self.cancel_upload(turn, subject, id),
         }
     }
 
@@ -74,7 +83,11 @@ impl Chat {
         change: AttachmentChange<'_>,
     ) {
         match change {
-            AttachmentChange::Upload(_) => {
+            AttachmentChange::Cancel(id) => {
+                self.fetch_counts(source, tenant, fingerprint(user));
+                self.attachment(source, tenant, id);
+            }
+            AttachmentChange::Upload(_) | AttachmentChange::LimitedUpload { .. } => {
                 self.fetch_counts(source, tenant, fingerprint(user));
                 self.store_record(source);
             }
@@ -136,6 +149,7 @@ impl Chat {
         room: RoomId,
         Subject { tenant, room: name, user }: Subject<'_>,
         upload: &Upload,
+        unused_most: Option<u64>,
     ) -> Result<Outcome, Refusal> {
         self.writer(turn, room, user)?;
         let source = &mut Source::fetched();
@@ -152,6 +166,8 @@ impl Chat {
             return exceeded(UploadLimit::UserBytes);
         } else if !turn.context.is_admin && of_user.count >= UNUSED_MAX {
             return exceeded(UploadLimit::Unused);
+        } else if unused_most.is_some_and(|most| of_user.unused_bytes.saturating_add(size) > most) {
+            return exceeded(UploadLimit::UnusedBytes);
         } else if self.forest.is_full() {
             return Err(ErrorCode::StorageFull.into());
         }
@@ -163,11 +179,19 @@ impl Chat {
         id.random.iter_mut().zip(turn.time.to_le_bytes()).for_each(|(random, time)| *random ^= time);
 
         let due_s = self.second_after(u64::from(upload.keep_s.get()) * SECOND);
-        self.put_attachment(tenant, &id, Attachment { size, owner, due_s, room, position: Position::NONE });
         self.count_uploaded(tenant, TENANT, size.cast_signed(), 1);
         self.count_uploaded(tenant, owner, size.cast_signed(), 1);
+        let mut attachment =
+            Attachment { size, owner, due_s, room, position: Position::NONE, epoch: 0, generation: 0 };
+        if turn.rules.tracked_uploads {
+            attachment = self.track_upload(tenant, &id, attachment);
+        }
+        self.put_attachment(tenant, &id, attachment);
 
         let mut outcome = Outcome { time: turn.now, epoch: self.room_row(room).epoch, ..turn.outcome() };
+        if unused_most.is_some() {
+            outcome.seq = due_s;
+        }
         id.write_to_prefix(&mut outcome.chain.0).expect("an id is shorter than a chain value");
         locations.write_to_suffix(&mut outcome.chain.0).expect("they fit after the id");
         Ok(outcome)
@@ -190,7 +214,9 @@ impl Chat {
 
         for (at, id) in ids.iter().enumerate() {
             let is_usable = |it: Attachment| {
-                it.owner == owner && it.room == room && it.is_unused() && !self.is_due(it.due_s)
+                it.owner == owner
+                    && it.room == room
+                    && self.awaits_message(&mut Source::fetched(), message.tenant, &it)
             };
             let upload = self.attachment(&mut Source::fetched(), message.tenant, id);
             if id.scope != scope || ids[..at].contains(id) || !upload.is_some_and(is_usable) {
@@ -208,6 +234,7 @@ impl Chat {
         let message = self.newest_entry(room);
         for id in ids {
             let upload = self.attachment(&mut Source::fetched(), entry.tenant, id).expect("it was checked");
+            let upload = self.untrack_upload(entry.tenant, id, upload);
             self.put_attachment(entry.tenant, id, Attachment { position: message.position, ..upload });
         }
 
@@ -236,6 +263,7 @@ impl Chat {
             if let Some(attachment) =
                 self.attachment(&mut Source::fetched(), tenant, id).filter(|_| it.forgets > 0)
             {
+                self.untrack_upload(tenant, id, attachment);
                 let bytes = attachment.size.cast_signed().saturating_neg();
                 self.count_uploaded(tenant, TENANT, bytes, -1);
                 self.count_uploaded(tenant, attachment.owner, bytes, -i64::from(attachment.is_unused()));
@@ -273,13 +301,15 @@ impl Chat {
     }
 }
 
-/// Answers whether a room that the asker may read serves an attachment.
+/// Answers whether a room that the asker may read serves an attachment. A backend that names no message also finds an
+/// unused upload, so that it can check the file first.
 #[cold]
 pub(super) fn find(
     chat: &Chat,
     room: RoomId,
     id: &AttachmentId,
     seq: u64,
+    is_backend: bool,
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
@@ -287,6 +317,11 @@ pub(super) fn find(
     let is_own = chat.has_scope(source, room, id.scope);
     let found = is_own.then(|| chat.attachment(source, chat.room_row(room).tenant, id)).flatten();
     let is_served = found.is_some_and(|it| it.room == room && chat.serves_attachment(source, &it));
+    let is_unused = is_backend
+        && seq == 0
+        && found.is_some_and(|it| {
+            it.room == room && chat.awaits_message(source, chat.room_row(room).tenant, &it)
+        });
     // The flag is set only in the region that has had the rows of the message's files.
     let may_be_remote = is_own
         && found.is_none()
@@ -300,10 +335,10 @@ pub(super) fn find(
         return history::from_sequence(chat, room, seq, 1, None, blocks, answer);
     }
 
-    if !is_served {
+    if !is_served && !is_unused {
         refuse(chat, ErrorCode::AttachmentUnknown, Some(room), answer);
     } else if let Some(mut page) = begin(chat, None, Some(room), answer) {
-        page.set_numbers([found.map_or(0, |it| it.size), 1]);
+        page.set_numbers([found.map_or(0, |it| it.size), if is_unused { 2 } else { 1 }]);
         page.finish_both(false, true);
     }
     Ok(())

@@ -108,7 +108,7 @@ pub(in crate::chat) fn list(
         listed.push(ListedAttachment {
             name: ObjectName::new(tenant, id_of(key)),
             is_served: is_served.into(),
-            is_unused: attachment.is_some_and(|it| it.is_unused()).into(),
+            is_unused: attachment.is_some_and(|it| it.is_unused() && !it.is_removed()).into(),
         });
     }
     let record = chat.store_record(source);

@@ -75,8 +75,9 @@ impl Chat {
 
         let source = &mut Source::fetched();
         let tenant = self.room_row(room).tenant;
-        let is_usable =
-            |it: Attachment| it.is_unused() && it.room == room && it.owner == fingerprint(item.author);
+        let is_usable = |it: Attachment| {
+            it.is_unused() && !it.is_removed() && it.room == room && it.owner == fingerprint(item.author)
+        };
         for id in candidates(item, GlobalRow::at(&self.forest, room).roles.own) {
             if ids.len() < ATTACHMENTS_MAX
                 && self.attachment(source, tenant, &id).is_some_and(is_usable)
@@ -101,6 +102,7 @@ impl Chat {
         upload: &Attachment,
     ) -> bool {
         upload.is_unused()
+            && !upload.is_removed()
             && self.may_regain_entries(upload.room)
             && self.has_bucket_of(tenant, id)
             && self.has_scope(source, upload.room, id.scope)

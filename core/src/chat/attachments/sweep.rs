@@ -1,5 +1,5 @@
-//! The search for garbage: first the uploads that are due, then erased messages, the rooms that were cut, and the postponed
-//! attachments of erased users.
+//! The search for garbage: first the uploads that are due, then erased messages, the rooms that were cut, the postponed
+//! attachments of erased users, and the unused uploads of deleted users and rooms.
 //!
 //! Invariant: an object is removed only by the shard that has its bucket. The other side of a split just drops its rows.
 
@@ -9,7 +9,7 @@ use zerocopy::IntoBytes as _;
 
 use crate::chat::answer::{begin, refuse};
 use crate::chat::ids::{MessageId, Position, RoomId};
-use crate::chat::rows::attachments::{AttachmentIndex, TENANT, Uploaded, id_of};
+use crate::chat::rows::attachments::{Attachment, AttachmentIndex, TENANT, Uploaded, id_of};
 use crate::chat::rows::packed::Packed as _;
 use crate::chat::rows::{Tag, key_of, message_of, number_of, tenant_of};
 use crate::chat::state::Phase;
@@ -31,6 +31,9 @@ const DETACHED: u8 = Tag::Detached as u8;
 const ATTACHED: u8 = Tag::Attached as u8;
 const POSTPONED: u8 = Tag::Postponed as u8;
 const ERASED_OWNER: u8 = Tag::ErasedOwner as u8;
+const UNUSED: u8 = Tag::Unused as u8;
+/// The unused uploads that one page examines at most.
+const UPLOADS_MAX: usize = 128;
 /// The bytes of a tenant and an owner in a key.
 const OWNER_BYTES: usize = 12;
 
@@ -72,15 +75,17 @@ pub(in crate::chat) fn sweep(
     }
 
     // Without any attachment, no room needs a visit.
-    let last = if stored.is_empty() { DETACHED } else { ERASED_OWNER };
+    let last = if stored.is_empty() { DETACHED } else { UNUSED };
     let (first, mut from) = cursor.split_first().map_or((DUE, cursor), |(tag, from)| (*tag, from));
-    for tag in [DUE, DETACHED, ATTACHED, ERASED_OWNER].into_iter().filter(|tag| (first..=last).contains(tag))
+    for tag in
+        [DUE, DETACHED, ATTACHED, ERASED_OWNER, UNUSED].into_iter().filter(|tag| (first..=last).contains(tag))
     {
         next = match tag {
             DUE => search.due(from),
             DETACHED => search.detached(from),
             ATTACHED => search.cut(from),
-            _ => search.of_erased_owners(from),
+            ERASED_OWNER => search.of_erased_owners(from),
+            _ => search.orphaned(from),
         };
         if let Some(key) = &mut next {
             key.insert(0, tag);
@@ -210,6 +215,29 @@ impl Search<'_, '_> {
             }
         }
         owners.get(SEEKS_MAX as usize).map(|(owner, _)| owner.clone())
+    }
+
+    fn orphaned(&mut self, from: &[u8]) -> Option<Bytes> {
+        // In a restored cluster, such an edge would remove an upload that the original has used.
+        if !self.sweep.checks_owners() {
+            return None;
+        }
+
+        for (at, (key, value)) in self.rows(&[UNUSED], from, UPLOADS_MAX + 1).into_iter().enumerate() {
+            if self.left == 0 || at == UPLOADS_MAX {
+                return Some(key);
+            }
+
+            let tenant = tenant_of(&key);
+            let upload = Attachment::unpack(&value);
+            if !self.chat.is_due(upload.due_s)
+                && self.chat.is_orphaned_upload(&mut self.source, tenant, &upload)
+                && !self.chat.holds_upload(&mut self.source, tenant, &id_of(&key), &upload)
+            {
+                self.add(&self.removal(&key, &AttachmentIndex { tenant }.pack()));
+            }
+        }
+        None
     }
 
     /// A deleted room is cut at its end, and the positions of its slot continue.

@@ -75,10 +75,12 @@ pub(super) fn loss_of(action: &Action<'_>) -> Loss {
             GlobalChange::Confirm(_) | GlobalChange::History { .. } => Nothing,
         },
         Action::Attachment(_, change) => match change {
-            AttachmentChange::Upload(_) => Report("uploads"),
-            AttachmentChange::Forget(_) | AttachmentChange::Postpone { .. } | AttachmentChange::Record(_) => {
-                Nothing
-            }
+            AttachmentChange::Upload(_) | AttachmentChange::LimitedUpload { .. } => Report("uploads"),
+            // The upload still ends when it is due.
+            AttachmentChange::Cancel(_)
+            | AttachmentChange::Forget(_)
+            | AttachmentChange::Postpone { .. }
+            | AttachmentChange::Record(_) => Nothing,
         },
     }
 }
@@ -94,7 +96,10 @@ fn loss_of_person(change: &PersonChange<'_>) -> Loss {
         PersonChange::Inbox { .. } | PersonChange::Notify { .. } => Report("inbox settings"),
         PersonChange::Delete { .. } => Repeat(Topic::DeletedUsers),
         PersonChange::Withdraw(_) => Repeat(Topic::Rooms),
-        PersonChange::Progress(_) | PersonChange::Affect { .. } | PersonChange::Backfill(_) => Nothing,
+        PersonChange::Progress(_)
+        | PersonChange::Affect { .. }
+        | PersonChange::Backfill(_)
+        | PersonChange::EndUploads => Nothing,
         PersonChange::MarkQuoted => Report("marks of quoted rooms"),
         PersonChange::ClearTexts => Report("removals of a deleted user's titles"),
         PersonChange::Device(_, change) => match change {

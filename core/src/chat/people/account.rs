@@ -111,11 +111,16 @@ impl Walk<'_, '_> {
     }
 
     /// Texts without a room stand for the files whose removal is delayed. So an edge of any version ends that delay.
+    /// They also stand for unused uploads.
     fn delayed_files(&mut self, source: &mut Source<'_>) -> bool {
         let has_files = self.search == Search::Erasure
             && self.chat.rules().recorded_stores
             && self.chat.has_files(source, self.person.tenant, self.person.user);
-        !has_files || self.put(&AccountItem::Texts(""))
+        // An earlier edge, which gives no mode, would end the delay for a user who is not erased.
+        let has_uploads = self.search != Search::Export
+            && self.mode.is_some()
+            && self.chat.has_unused_uploads(source, self.person.tenant, self.person.user);
+        !(has_files || has_uploads) || self.put(&AccountItem::Texts(""))
     }
 
     fn memberships(&mut self, source: &mut Source<'_>) -> bool {

@@ -83,6 +83,7 @@ impl Chat {
             PersonChange::Affect { deletion, room, effects } => {
                 self.note_affected(person, deletion, room, effects)
             }
+            PersonChange::EndUploads => self.end_uploads(turn, subject),
             PersonChange::MarkQuoted => return self.mark_quoted(turn, subject),
             PersonChange::Withdraw(ref withdrawal) => return self.withdraw(turn, subject, withdrawal, feed),
             PersonChange::Progress(deletion) => self.advance_deletion(subject, deletion),
@@ -111,6 +112,9 @@ impl Chat {
         let id = &person_id(person.tenant, person.user);
         match *change {
             PersonChange::ClearTexts if subject.room.is_empty() => {
+                self.has_files(source, subject.tenant, subject.user);
+            }
+            PersonChange::EndUploads => {
                 self.has_files(source, subject.tenant, subject.user);
             }
             PersonChange::Repair(ref repair) => self.fetch_repair(source, subject, repair),

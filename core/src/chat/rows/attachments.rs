@@ -33,6 +33,10 @@ packed! {
         room: RoomId,
         /// The position of its message, or none while it is unused.
         position: Position,
+        /// Its room's epoch while it is tracked, and otherwise zero.
+        epoch: u64,
+        /// Its owner's generation at the upload, while it is tracked.
+        generation: u64,
     }
 
     /// A row that lists an attachment by its due time or by its message.
@@ -45,10 +49,28 @@ packed! {
         bytes: u64,
         /// The number of a user's unused uploads, or of all of a tenant's attachments.
         count: u64,
+        /// The bytes of a user's tracked uploads.
+        unused_bytes: u64,
+        /// Each deletion of the user raises it, which ends the earlier unused uploads.
+        generation: u64,
     }
 }
 
+/// Leaves out the two fields that release 4 has added if they are zero, so that earlier releases write their own format.
+fn without_empty_additions(value: &[u8]) -> &[u8] {
+    value.strip_suffix(&[0, 0]).unwrap_or(value)
+}
+
 impl Attachment {
+    pub(crate) fn to_row(self) -> Bytes {
+        concat(&[without_empty_additions(&self.pack())])
+    }
+
+    /// Whether it is listed and counted among its owner's unused uploads. No upload from before release 4 is.
+    pub(crate) fn is_tracked(&self) -> bool {
+        self.epoch != 0
+    }
+
     pub(crate) fn is_unused(&self) -> bool {
         self.position == Position::NONE
     }
@@ -117,7 +139,7 @@ impl Chat {
     }
 
     pub(in crate::chat) fn put_attachment(&mut self, tenant: TenantId, id: &AttachmentId, it: Attachment) {
-        self.forest.rows.put(&attachment_key(tenant, id), Life::ENDLESS, &it.pack());
+        self.forest.rows.put(&attachment_key(tenant, id), Life::ENDLESS, &it.to_row());
         let index = match it.is_unused() {
             true => due_key(it.due_s, id),
             false => key_of(Tag::Attached as u8, it.message(), id.as_bytes()),
@@ -128,7 +150,7 @@ impl Chat {
     /// Takes an attachment from its message, and leaves it to the next sweep.
     pub(in crate::chat) fn put_removed(&mut self, tenant: TenantId, id: &AttachmentId, it: Attachment) {
         let rows = &mut self.forest.rows;
-        rows.put(&attachment_key(tenant, id), Life::ENDLESS, &Attachment { due_s: REMOVED, ..it }.pack());
+        rows.put(&attachment_key(tenant, id), Life::ENDLESS, &Attachment { due_s: REMOVED, ..it }.to_row());
         rows.remove(&key_of(Tag::Attached as u8, it.message(), id.as_bytes()));
         rows.put(&due_key(DUE_AT_ONCE, id), Life::ENDLESS, &AttachmentIndex { tenant }.pack());
     }
@@ -147,13 +169,17 @@ impl Chat {
         let new = Uploaded {
             bytes: old.bytes.saturating_add_signed(bytes),
             count: old.count.saturating_add_signed(count),
+            ..old
         };
+        self.put_uploaded(tenant, owner, new);
+    }
 
+    pub(in crate::chat) fn put_uploaded(&mut self, tenant: TenantId, owner: u64, new: Uploaded) {
         let key = counts_key(tenant, owner);
-        if new == Uploaded::default() {
+        if new.bytes == 0 && new.count == 0 {
             self.forest.rows.remove(&key);
         } else {
-            self.forest.rows.put(&key, Life::ENDLESS, &new.pack());
+            self.forest.rows.put(&key, Life::ENDLESS, without_empty_additions(&new.pack()));
         }
     }
 

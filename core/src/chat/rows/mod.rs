@@ -119,6 +119,8 @@ pub(super) enum Tag {
     DeviceUse = 90,
     /// A device that was removed.
     RemovedDevice = 91,
+    /// An upload that no message names yet, by its owner.
+    Unused = 100,
     /// An emoji with its count.
     Emoji = TEXT,
     /// A piece of a profile's field.

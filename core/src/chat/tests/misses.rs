@@ -369,6 +369,12 @@ fn a_miss_undoes_a_command_about_attachments() {
         ..Upload::new_zeroed()
     };
 
+    let limited = AttachmentChange::LimitedUpload { upload: &upload, unused_most: 9 };
+    let outcome = shard.probe(&encode(Action::Attachment(ANN, limited), None));
+    let (unused, _) = AttachmentId::read_from_prefix(&outcome.chain.0).unwrap();
+    shard.probe(&encode(Action::Attachment(ANN, AttachmentChange::Cancel(&unused)), None));
+    shard.probe(&encode(Action::Person(Subject { room: "", ..ANN }, PersonChange::EndUploads), None));
+
     let outcome = shard.probe(&encode(Action::Attachment(ANN, AttachmentChange::Upload(&upload)), None));
     let (id, _) = AttachmentId::read_from_prefix(&outcome.chain.0).unwrap();
     shard.probe(&shard.sending(ANN, 0, Some(Guard { attachments: Some(id.as_bytes()), ..Guard::default() })));

@@ -165,6 +165,7 @@ pub(crate) enum Request<'a> {
     Global(GlobalRequest),
     Encryption(EncryptionRequest<'a>),
     Upload(Box<NewUpload>),
+    CancelUpload(AttachmentId),
     Download(Box<NewDownload>, Consistency),
     Forward(Box<Original>),
     RemoveFile(MessageFile, Option<Key>, Option<Box<EncryptedEdit>>),

@@ -13,7 +13,7 @@ use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use self::attachments::attachments;
-pub(super) use self::attachments::{attachment_remove, download, forward, upload};
+pub(super) use self::attachments::{attachment_remove, download, forward, upload, upload_cancel};
 pub(super) use self::encryption::{device_remove, device_set, devices, handshake, key_package_claim};
 pub(super) use self::global::{confirm, export, import};
 use self::people::mentions;

@@ -19,6 +19,10 @@ pub trait AttachmentStore: Debug + Send + Sync {
     fn sign_copy(&self, _object: &str, _validity: UrlValidity, _original: &str) -> Option<SignedUrl> {
         None
     }
+    /// When the credentials that sign expire, and with them every URL.
+    fn credentials_end_s(&self) -> Option<u64> {
+        None
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,10 +89,21 @@ pub struct AttachmentLimits {
     pub tenant_bytes: u64,
     /// It applies on each shard.
     pub user_bytes: u64,
+    /// A user's attachments on all of the tenant's shards together.
+    pub user_total_bytes: Option<u64>,
+    /// A user's uploads that no message names yet, on all of the tenant's shards together.
+    pub user_unused_bytes: Option<u64>,
 }
 
 impl Default for AttachmentLimits {
     fn default() -> Self {
-        Self { size: 25 << 20, types: Vec::new(), tenant_bytes: 100 << 30, user_bytes: 5 << 30 }
+        Self {
+            size: 25 << 20,
+            types: Vec::new(),
+            tenant_bytes: 100 << 30,
+            user_bytes: 5 << 30,
+            user_total_bytes: None,
+            user_unused_bytes: None,
+        }
     }
 }

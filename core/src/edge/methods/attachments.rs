@@ -1,4 +1,4 @@
-//! The methods `upload`, `forward` and `download`.
+//! The methods `upload`, `upload_cancel`, `forward` and `download`.
 //!
 //! Invariant: no URL is signed before the shard has agreed, and no object is served under a type that a browser runs.
 
@@ -85,34 +85,49 @@ impl Call<'_> {
         let (settings, limits) = self.store()?;
         upload.keep_s = u32::try_from(settings.unused.as_secs()).unwrap_or(u32::MAX).into();
         upload.tenant_most = limits.tenant_bytes.saturating_sub(elsewhere).into();
-        upload.user_most = limits.user_bytes.into();
+        upload.user_most = limits.user_bytes.min(limits.user_total_bytes.unwrap_or(u64::MAX)).into();
+        let has_user_limit = limits.user_total_bytes.or(limits.user_unused_bytes).is_some();
+        let unused_most = limits.user_unused_bytes.unwrap_or(u64::MAX);
         upload.id.origin = self.env.origin().into();
         upload.id.random = self.sample();
-        self.submit(Action::Attachment(self.subject(), AttachmentChange::Upload(&upload)), self.guard())
+
+        let change = if has_user_limit
+            && !self.user.is_admin
+            && self.upstream.support.expected_rules().tracked_uploads
+        {
+            AttachmentChange::LimitedUpload { upload: &upload, unused_most }
+        } else {
+            AttachmentChange::Upload(&upload)
+        };
+        self.submit(Action::Attachment(self.subject(), change), self.guard())
+    }
+
+    #[cold]
+    pub(crate) fn cancel_upload(&mut self, id: &AttachmentId) -> Served {
+        self.store()?;
+        if !self.upstream.support.expected_rules().tracked_uploads {
+            return Err(ErrorCode::UpgradePending.into());
+        }
+        self.submit(Action::Attachment(self.subject(), AttachmentChange::Cancel(id)), self.guard())
     }
 
     /// The URL is dated at the commit, so that it ends before the upload is due however late the outcome has come.
     pub(crate) fn finish_upload(&mut self, action: &Action<'_>, outcome: &Outcome) -> Served {
-        let Action::Attachment(_, AttachmentChange::Upload(upload)) = *action else {
+        let Action::Attachment(
+            _,
+            AttachmentChange::Upload(upload) | AttachmentChange::LimitedUpload { upload, .. },
+        ) = *action
+        else {
             unreachable!("this edge encoded it")
         };
         let (settings, limits) = self.store()?;
         if let Some(error) = outcome.error {
-            let (cause, limit) = match outcome.seq {
-                it if it == UploadLimit::TenantBytes as u64 => (
-                    "the tenant's attachments would exceed its limit `attachment_bytes`",
-                    limits.tenant_bytes,
-                ),
-                it if it == UploadLimit::UserBytes as u64 => (
-                    "the user's attachments would exceed the limit `attachment_user_bytes`",
-                    limits.user_bytes,
-                ),
-                _ => ("the user has reached the limit of uploads that no message names yet", UNUSED_MAX),
-            };
+            let (cause, limit) = exceeded_limit(limits, outcome.seq);
             return self.exceed(Refusal::because(error, cause), limit.to_string());
         }
         let (id, _) = AttachmentId::ref_from_prefix(&outcome.chain.0).expect("a chain value is longer");
-        let (object, validity) = (id.object(self.user.tenant), validity(settings, outcome.time));
+        let object = id.object(self.user.tenant);
+        let validity = validity(settings, outcome.time, 0);
         let signed = if self.to.method == Method::Forward {
             let (original, _) = AttachmentId::ref_from_prefix(&upload.sha256).expect("a digest is longer");
             let signed = settings.store.sign_copy(&object, validity, &original.object(self.user.tenant));
@@ -184,6 +199,7 @@ impl Call<'_> {
         match answer.head.thread {
             _ if !answer.head.older => Ok(self.store()?.1.size),
             [size, 1] => Ok(size),
+            [_, 2] => Err(ErrorCode::AttachmentUnknown.into()),
             _ => Err(ErrorCode::UpgradePending.into()),
         }
     }
@@ -195,8 +211,7 @@ impl Call<'_> {
 
         let (settings, _) = self.store()?;
         let content_type = PASSIVE_TYPES.get(usize::from(id.format & !GLOBAL)).unwrap_or(&PASSIVE_TYPES[0]);
-        let mut validity = validity(settings, self.env.now.wall.0);
-        validity.seconds = validity.seconds.max(settings.stream_lifetime.as_secs().min(*lifetime_s));
+        let validity = validity(settings, self.env.now.wall.0, *lifetime_s);
 
         let at = ShardOp(self.upstream.id, answer.commit);
         let url = settings.store.sign_download(&id.object(self.user.tenant), validity, content_type, name);
@@ -204,6 +219,28 @@ impl Call<'_> {
     }
 }
 
-fn validity(settings: &Attachments, time: u64) -> UrlValidity {
-    UrlValidity { from_s: time / 1_000_000_000, seconds: settings.url_lifetime.as_secs() }
+/// The cause and the value of the [`UploadLimit`] with this number.
+fn exceeded_limit(limits: &AttachmentLimits, number: u64) -> (&'static str, u64) {
+    let is = |limit: UploadLimit| number == limit as u64;
+    let total = limits.user_total_bytes.unwrap_or(u64::MAX);
+
+    if is(UploadLimit::TenantBytes) {
+        ("the tenant's attachments would exceed its limit `attachment_bytes`", limits.tenant_bytes)
+    } else if is(UploadLimit::UserBytes) && limits.user_bytes < total {
+        ("the user's attachments would exceed the limit `attachment_user_bytes`", limits.user_bytes)
+    } else if is(UploadLimit::UserBytes) || is(UploadLimit::UserTotal) {
+        ("the user's attachments would exceed the limit `attachment_user_total`", total)
+    } else if is(UploadLimit::UnusedBytes) {
+        let cause = "the user's unused uploads would exceed `attachment_user_unused`: publish or cancel some";
+        (cause, limits.user_unused_bytes.unwrap_or(u64::MAX))
+    } else {
+        ("the user has reached the limit of uploads that no message names yet", UNUSED_MAX)
+    }
+}
+
+fn validity(settings: &Attachments, time: u64, wanted_s: u64) -> UrlValidity {
+    let from_s = time / 1_000_000_000;
+    let granted_s = wanted_s.min(settings.stream_lifetime.as_secs()).max(settings.url_lifetime.as_secs());
+    let left_s = settings.store.credentials_end_s().map_or(u64::MAX, |end| end.saturating_sub(from_s).max(1));
+    UrlValidity { from_s, seconds: granted_s.min(left_s) }
 }

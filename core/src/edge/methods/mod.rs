@@ -352,6 +352,7 @@ pub(crate) fn reply_to_write<'a>(
         | Method::Block
         | Method::Unblock
         | Method::InboxSet
+        | Method::UploadCancel
         | Method::DeviceSet
         | Method::DeviceRemove => Reply::People(PeopleReply::Applied { index: outcome.index }, at),
         Method::Revoke | Method::UserDelete => Reply::Revoked { before_ms: time / 1_000_000, at, duplicate },

@@ -162,6 +162,7 @@ impl Edge {
             (Purpose::Comparison(number), answer) => self.comparer().on_answer(number, answer),
             (Purpose::Deletions, answer) => self.deleter().on_list(shard, answer),
             (Purpose::Deletion(number), answer) => self.deleter().on_page(shard, number, answer),
+            (Purpose::Usage(number), answer) => self.on_usage(number, answer),
             (Purpose::Sweep(number), answer) => self.sweeper().on_page(number, answer),
             (Purpose::Rooms { gather }, answer) => {
                 if self.gathers.on_page(&mut self.connections, (gather, shard), answer) {

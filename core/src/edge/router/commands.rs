@@ -81,6 +81,7 @@ impl Edge {
                 call.publish(message, [mentions.as_deref(), attachments.as_deref()])
             }
             Request::Upload(upload) => self.upload(shard, to, user, room, command.conditions, &upload),
+            Request::CancelUpload(id) => call.cancel_upload(&id),
             Request::Download(download, read) => call.download(download, read),
             Request::Forward(original) => self.find_original(to, user, &original, room),
             Request::RemoveFile(file, key, edit) => call.remove_file(file, key, edit),

@@ -140,6 +140,10 @@ impl Edge {
             Waiting::Comparison => self.comparer().on_outcome(id, outcome.error),
             Waiting::Deletion => self.deleter().on_outcome(id, outcome, &action()),
             Waiting::Sweep => self.sweeper().on_outcome(id, outcome),
+            Waiting::Reply(method @ (Method::Upload | Method::Forward)) if outcome.error.is_none() => {
+                let to = ReplyTo { connection: waiter.connection, id, method };
+                return self.begin_upload_check(shard, to, &action(), outcome);
+            }
             Waiting::Reply(Method::Block | Method::Unblock | Method::Erase) | Waiting::Nobody
                 if outcome.error.is_none() =>
             {

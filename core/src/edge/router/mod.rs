@@ -31,6 +31,7 @@ mod status;
 mod tests;
 mod topology;
 mod turn;
+mod upload_checks;
 mod withdrawals;
 
 use self::immutable::UnconfirmedUpdates;
@@ -73,6 +74,7 @@ pub struct Edge {
     comparisons: Comparisons,
     deletions: Deletions,
     sweeps: Sweeps,
+    upload_checks: upload_checks::UploadChecks,
     /// What the node knows about its time.
     clock: Option<ClockState>,
     has_been_ready: bool,
@@ -113,6 +115,7 @@ impl Edge {
             comparisons: Comparisons::default(),
             deletions: Deletions::default(),
             sweeps: Sweeps::default(),
+            upload_checks: upload_checks::UploadChecks::default(),
             clock: None,
             has_been_ready: false,
             sweep_at: now.mono,

@@ -224,6 +224,7 @@ impl Edge {
         if self.env.attachments.is_some() {
             self.sweeper().run();
         }
+        self.end_overdue_upload_checks();
         self.block_copies.sweep(&self.connections);
         self.comparer().run();
         self.shards.close_idle(&self.env, &self.rooms);

@@ -90,6 +90,8 @@ pub(crate) enum Purpose {
     Comparison(u64),
     /// A page of garbage, for the sweep's step with this number.
     Sweep(u64),
+    /// A user's bytes of attachments, for the check of an upload with this number.
+    Usage(u64),
     /// A page of a connected user's memberships.
     Memberships,
     /// A page of the shard's revocations, from this cursor.

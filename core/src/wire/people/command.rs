@@ -62,6 +62,9 @@ pub enum PersonChange<'a> {
     /// A step of indexing earlier history by author. Only a primary proposes it.
     #[doc(hidden)]
     Backfill(&'a [u8]),
+    /// Ends the unused uploads of a user who is being deleted. `ClearTexts` without a room does that too.
+    #[doc(hidden)]
+    EndUploads,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,6 +185,7 @@ impl<'a> PersonChange<'a> {
                 out.put_short(room.as_bytes())
             }
             Self::Withdraw(withdrawal) => out.put_u8(71).and_then(|()| withdrawal.encode(out)),
+            Self::EndUploads => out.put_u8(100),
             Self::MarkQuoted => out.put_u8(72),
             Self::Device(id, change) => out.put_u8(7).and(out.put(&id)).and(change.encode(out)),
             Self::Repair(repair) => out.put_u8(20).and(out.put(&repair.to_bytes()?)),
@@ -215,6 +219,7 @@ impl<'a> PersonChange<'a> {
             },
             71 => Self::Withdraw(Withdrawal::decode(fields)?),
             72 => Self::MarkQuoted,
+            100 => Self::EndUploads,
             7 => Self::Device(fields.array()?, DeviceChange::decode(fields)?),
             20 => Self::Repair(Repair::decode(fields)?),
             21 => Self::Backfill(fields.long()?),

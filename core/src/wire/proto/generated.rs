@@ -7,7 +7,7 @@ pub struct Command {
     pub acting_as: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(
         oneof = "command::Method",
-        tags = "5, 6, 7, 8, 9, 10, 60, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 80, 81, 82"
+        tags = "5, 6, 7, 8, 9, 10, 60, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 80, 81, 82, 83"
     )]
     pub method: ::core::option::Option<command::Method>,
 }
@@ -119,6 +119,8 @@ pub mod command {
         AttachmentRemove(super::AttachmentRemoveRequest),
         #[prost(message, tag = "82")]
         Reactions(super::ReactionsRequest),
+        #[prost(message, tag = "83")]
+        UploadCancel(super::UploadCancelRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -127,7 +129,7 @@ pub struct Frame {
     pub id: u64,
     #[prost(
         oneof = "frame::Content",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 60, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 80, 81, 82"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 60, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 80, 81, 82, 83"
     )]
     pub content: ::core::option::Option<frame::Content>,
 }
@@ -243,6 +245,8 @@ pub mod frame {
         AttachmentRemove(super::Commit),
         #[prost(message, tag = "82")]
         Reactions(super::ReactionPage),
+        #[prost(message, tag = "83")]
+        UploadCancel(super::Applied),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1834,6 +1838,13 @@ pub struct ForwardRequest {
     pub from_seq: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UploadCancelRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub attachment: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AttachmentRemoveRequest {
     #[prost(string, tag = "1")]
     pub room: ::prost::alloc::string::String,
@@ -1956,7 +1967,8 @@ source!(Command: id acting_as; method command::Method,
     download Download
     forward Forward
     attachment_remove AttachmentRemove
-    reactions Reactions);
+    reactions Reactions
+    upload_cancel UploadCancel);
 target!(Frame: id; content frame::Content,
     error Error
     push Push
@@ -2011,7 +2023,8 @@ target!(Frame: id; content frame::Content,
     download Download
     forward Forward
     attachment_remove AttachmentRemove
-    reactions Reactions);
+    reactions Reactions
+    upload_cancel UploadCancel);
 source!(ConnectRequest: token floors cluster);
 source!(RefreshRequest: token);
 source!(PingRequest:);
@@ -2138,6 +2151,7 @@ target!(UploadUrl: url headers expires_at attachment op shard index);
 target!(Header: name value);
 source!(DownloadRequest: room attachment seq name floors consistency epoch lifetime);
 source!(ForwardRequest: room from_room attachment from_seq);
+source!(UploadCancelRequest: room attachment);
 source!(AttachmentRemoveRequest: room key idempotency_key seq attachment basis data preview epoch);
 source!(ReactionsRequest: room seq emoji after limit floors consistency epoch);
 target!(ReactionPage: reactions more after op shard);

@@ -40,13 +40,14 @@ pub(crate) struct Upload {
     due: When,
     /// Its message, or zero.
     pub(crate) seq: u64,
-    /// It was removed from that message.
+    /// It was removed from that message, or cancelled before it had one.
     pub(crate) is_removed: bool,
 }
 
 pub(crate) fn check_request(call: &Call, setup: &Setup, refusals: &mut Refusals) {
     refusals.when(
-        matches!(call.method, "upload" | "download" | "forward") && setup.attachments.is_none(),
+        matches!(call.method, "upload" | "download" | "forward" | "upload_cancel")
+            && setup.attachments.is_none(),
         "unsupported",
     );
     let Some(rules) = setup.attachments.filter(|_| call.method == "upload") else { return };
@@ -99,13 +100,19 @@ pub(crate) fn check_publish(room: &Room, call: &Call, when: When, refusals: &mut
     for (at, id) in call.names("attachments").enumerate() {
         let is_repeated = call.names("attachments").take(at).any(|earlier| earlier == id);
         let upload = room.uploads.get(id).filter(|it| it.owner == call.user() && it.seq == 0 && !is_repeated);
-        refusals.when(upload.is_none_or(|it| it.due.latest < when.earliest), UNKNOWN);
+        refusals.when(upload.is_none_or(|it| it.is_removed || it.due.latest < when.earliest), UNKNOWN);
         refusals.perhaps(upload.is_some_and(|it| it.due.earliest <= when.latest), UNKNOWN);
     }
 }
 
 pub(crate) fn attach(room: &mut Room, call: &Call, seq: u64) {
     call.names("attachments").for_each(|id| room.uploads.get_mut(id).expect("it was checked").seq = seq);
+}
+
+pub(crate) fn cancel(room: &mut Room, call: &Call) {
+    if let Some(upload) = room.uploads.get_mut(call.text("attachment")) {
+        upload.is_removed |= upload.seq == 0 && upload.owner == call.user();
+    }
 }
 
 fn check_served(room: &Room, id: &str, refusals: &mut Refusals) {
@@ -172,10 +179,20 @@ pub(crate) fn remove(room: &mut Room, call: &Call) -> Value {
     body
 }
 
-pub(crate) fn judge_download(room: &Room, call: &Call, outcome: &Result<Value, Value>) -> Verdict {
+pub(crate) fn judge_download(
+    room: &Room,
+    call: &Call,
+    outcome: &Result<Value, Value>,
+    when: When,
+) -> Verdict {
     let id = call.text("attachment");
     let mut refusals = Refusals::default();
-    check_served(room, id, &mut refusals);
+    let is_checking = call.is_admin() && call.members.number("seq") == 0;
+    match room.uploads.get(id).filter(|it| is_checking && it.seq == 0 && !it.is_removed) {
+        // A shard's time stands still between its commands, so the refusal is never certain.
+        Some(unused) => refusals.perhaps(unused.due.earliest <= when.latest, UNKNOWN),
+        None => check_served(room, id, &mut refusals),
+    }
     let url = refusals.judge(outcome)?.map(|result| result.text("url"));
     require!(url.is_none_or(|url| url.contains(id)), "the URL is that of another object");
     Ok(())

@@ -88,7 +88,7 @@ pub(crate) struct Call {
     pub(crate) is_early: bool,
 }
 
-pub(crate) const WRITES: [&str; 26] = [
+pub(crate) const WRITES: [&str; 27] = [
     "publish",
     "edit",
     "erase",
@@ -115,6 +115,7 @@ pub(crate) const WRITES: [&str; 26] = [
     "upload",
     "forward",
     "attachment_remove",
+    "upload_cancel",
 ];
 
 impl Call {
@@ -124,7 +125,7 @@ impl Call {
 
     /// Whether it only sets a state. It has no key, so an edge may execute it twice.
     pub(crate) fn sets_state(&self) -> bool {
-        matches!(self.method, "inbox_set" | "user_set" | "block" | "unblock")
+        matches!(self.method, "inbox_set" | "user_set" | "block" | "unblock" | "upload_cancel")
             || DEVICE_WRITES.contains(&self.method)
     }
 

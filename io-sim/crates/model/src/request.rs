@@ -77,7 +77,7 @@ fn has_right(call: &Call) -> bool {
         "subscribe" | "history" | "presence" | "receipt" | "room_info" | "members" | "read" => may("read"),
         "inbox_set" | "report" | "handshake" | "download" | "reactions" => may("read"),
         "publish" | "edit" | "erase" | "react" | "signal" | "upload" => may("write"),
-        "attachment_remove" => may("write"),
+        "attachment_remove" | "upload_cancel" => may("write"),
         "forward" => may("write") && call.login.may("read", call.text("from_room")),
         "room_open" => may("write") || may("manage"),
         // No pattern of the generator tells direct rooms apart.

@@ -16,7 +16,7 @@ use tigerchat_core::edge::{
 };
 use tigerchat_core::types::{ClusterId, Instant, ShardId, TenantId};
 use tigerchat_core::wire::chat::{KIND_MESSAGE, Key};
-use tigerchat_core::wire::stores::{OWNER_MARKERS, StoreIdentity};
+use tigerchat_core::wire::stores::{ABANDONED_MARKERS, OWNER_MARKERS, StoreIdentity, abandoned_marker};
 use tigerchat_model::AttachmentRules;
 
 use self::custody::Custody;
@@ -72,6 +72,12 @@ pub(crate) struct Store {
     locks: Ppm,
     /// Another cluster owns the objects, and hands them over when the faults end.
     is_borrowed: bool,
+    /// Until then, the store names no other owner, but shows every history as abandoned.
+    seems_abandoned: bool,
+    /// The markers of the histories that forks have replaced.
+    abandoned: BTreeSet<String>,
+    /// The limit of a user's unused uploads. With it, a user's bytes are also limited over all shards.
+    unused_bytes: Option<u64>,
     keep_deleted: Duration,
     down_until: Instant,
     /// The ids of its objects.
@@ -154,6 +160,9 @@ impl Store {
             locks: *random.pick(&[0, 300_000]),
             is_borrowed: random.chance(BORROWED),
             keep_deleted: Duration::from_secs(*random.pick(&[0, 2])),
+            seems_abandoned: random.chance(400_000),
+            abandoned: BTreeSet::new(),
+            unused_bytes: *random.pick(&[None, Some(2_000), Some(1 << 30)]),
             down_until: Instant(0),
             objects: BTreeSet::new(),
             uploads: BTreeMap::new(),
@@ -167,6 +176,8 @@ impl Store {
         let (mut settings, mut limits) = (Attachments::new(Arc::new(Signer)), AttachmentLimits::default());
         let AttachmentRules { size, types, tenant_bytes, user_bytes, unused } = self.rules;
         (limits.size, limits.tenant_bytes, limits.user_bytes) = (size, tenant_bytes, user_bytes);
+        limits.user_unused_bytes = self.unused_bytes;
+        limits.user_total_bytes = self.unused_bytes.map(|_| user_bytes);
         limits.types.push(format!("{types}*"));
         (settings.url_lifetime, settings.unused, settings.sweep) =
             (URL_LIFETIME, unused, Duration::from_millis(500));
@@ -206,9 +217,12 @@ impl Store {
     /// would adopt the store otherwise.
     fn read(&self, objects: Vec<String>, has_faults: bool) -> Vec<LookedUp> {
         let result = |object: String| {
-            let content = if !object.starts_with(OWNER_MARKERS) {
+            let is_withheld = self.is_borrowed && has_faults;
+            let content = if object.starts_with(ABANDONED_MARKERS) {
+                ((is_withheld && self.seems_abandoned) || self.abandoned.contains(&object)).then(String::new)
+            } else if !object.starts_with(OWNER_MARKERS) {
                 Some(String::new())
-            } else if self.is_borrowed && has_faults {
+            } else if is_withheld && !self.seems_abandoned {
                 Some("another".into())
             } else {
                 self.custody.markers.iter().find(|it| it.name == object).map(|it| it.content.clone())
@@ -298,6 +312,10 @@ impl World<'_> {
             let lookup = edge.next_lookup().map(|it| (it.ticket, Step::LookUp(it.objects)));
             let next = lookup.or_else(|| edge.next_removal().map(|it| (it.ticket, Step::Remove(it.objects))));
             let Some((ticket, step)) = next else { return };
+            let cluster = edge.config().cluster;
+            let markers = Vec::from_iter(edge.abandoned_histories().map(|it| abandoned_marker(cluster, it)));
+            self.store().abandoned.extend(markers);
+
             if let Step::Remove(objects) = &step {
                 self.observe_removal(place, objects);
             }

@@ -101,6 +101,7 @@ fn signature<'a>(action: &Action<'a>) -> Option<Signature<'a>> {
         Action::Entry(_, Change::React { .. }) => in_room("react"),
         Action::Entry(_, Change::Handshake { .. }) => in_room("handshake"),
         Action::Entry(_, Change::Report | Change::QuotingReport(_)) => with_target("report", ""),
+        Action::Attachment(_, change) if change.is_cancellation() => in_room("upload_cancel"),
         Action::Delete(..) => in_room("room_delete"),
         Action::Read(..) | Action::Person(_, PersonChange::ReadThread { .. }) => in_room("read"),
         Action::Revoke(..) => with_target("revoke", ""),
@@ -168,7 +169,7 @@ fn result_of(write: &Write, shard: ShardId, outcome: &Outcome) -> Value {
         "room_delete" => json!({"room": room, "epoch": epoch}),
         "read" => json!({"room": room, "thread": write.thread, "seq": seq, "unread": time, "index": index}),
         "revoke" | "user_delete" => json!({"before": time / 1_000_000}),
-        "inbox_set" | "user_set" | "block" | "unblock" | "device_set" | "device_remove"
+        "inbox_set" | "user_set" | "block" | "unblock" | "device_set" | "device_remove" | "upload_cancel"
         | "key_package_claim" => json!({"index": index}),
         _ => commit_result(shard, outcome),
     };

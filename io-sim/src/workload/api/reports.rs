@@ -47,7 +47,7 @@ fn feature_of(method: &str, is_deleting: bool) -> Option<Feature> {
         "user_delete" => Feature::UserDeletion,
         "user_deletion" if is_deleting => Feature::UserDeletion,
         "changes" => Feature::ChangeStream,
-        "upload" | "download" | "forward" | "attachment_remove" => Feature::Attachments,
+        "upload" | "download" | "forward" | "attachment_remove" | "upload_cancel" => Feature::Attachments,
         _ => return None,
     })
 }

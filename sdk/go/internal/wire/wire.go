@@ -1255,6 +1255,11 @@ type ForwardRequest struct {
 	FromSeq *uint64 `json:"from_seq,string,omitzero"`
 }
 
+type UploadCancelRequest struct {
+	Room       string `json:"room"`
+	Attachment string `json:"attachment"`
+}
+
 type AttachmentRemoveRequest struct {
 	Room string `json:"room"`
 	// A UUIDv7 or ULID that makes a retry safe.

@@ -76,6 +76,8 @@ export interface Methods {
   attachment_remove: [AttachmentRemoveRequest, Commit];
   /** Needs the feature "content". */
   reactions: [ReactionsRequest, ReactionPage];
+  /** Needs the feature "content". */
+  upload_cancel: [UploadCancelRequest, Applied];
 }
 
 export interface ConnectRequest {
@@ -1322,6 +1324,11 @@ export interface ForwardRequest {
   attachment: string;
   /** Its message. A global room needs it for a file from another region. */
   from_seq?: U64Like;
+}
+
+export interface UploadCancelRequest {
+  room: string;
+  attachment: string;
 }
 
 export interface AttachmentRemoveRequest {

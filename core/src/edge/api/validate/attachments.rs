@@ -48,6 +48,10 @@ pub(crate) fn upload<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     Ok(Request::Upload(NewUpload { size, sha256, content_type: essence.to_ascii_lowercase() }.into()))
 }
 
+pub(crate) fn upload_cancel<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
+    Ok(Request::CancelUpload(attachment(members)?))
+}
+
 pub(crate) fn download<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let file = MessageFile { id: attachment(members)?, seq: members.number("seq")?.unwrap_or(0) };
     let name = members.text("name")?.unwrap_or_default();

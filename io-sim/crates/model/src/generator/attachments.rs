@@ -31,6 +31,11 @@ impl Generator {
                     self.pick_any(room.uploads.iter().filter(|it| it.1.seq > 0)).filter(|_| self.percent(75));
                 Some(named.map_or_else(|| self.any_upload(context), |it| it.0.clone()).into())
             }
+            ("upload_cancel", "attachment") => {
+                let own = room.uploads.iter().filter(|it| it.1.owner == call.user());
+                let chosen = self.pick_any(own).filter(|_| self.percent(75));
+                Some(chosen.map_or_else(|| self.any_upload(context), |it| it.0.clone()).into())
+            }
             ("download", "seq") => self.percent(40).then(|| self.seq(room).into()),
             ("download", "lifetime") => self.percent(30).then(|| self.below(100_000).into()),
             ("download", "name") => self.percent(50).then(|| "\"🐯\".png".into()),

@@ -91,7 +91,9 @@ impl Focus {
     pub(super) fn weight(&self, setup: &Setup, method: &str, usual: u64) -> u64 {
         // Few seeds have a store or peers, so those that do use them.
         let is_configured = match method {
-            "upload" | "download" | "forward" | "attachment_remove" => setup.attachments.is_some(),
+            "upload" | "download" | "forward" | "attachment_remove" | "upload_cancel" => {
+                setup.attachments.is_some()
+            }
             "export" | "room_update" | "react" => setup.regions.is_some(),
             _ => false,
         };

@@ -41,7 +41,7 @@ pub(crate) fn judge(state: &State, call: &Call, outcome: &Result<Value, Value>, 
     match call.method {
         "history" => return history::judge(&state.people.as_seen_by(call.user(), room), call, outcome),
         "reactions" => return reactions::judge(room, &state.people, call, outcome),
-        "download" => return attachments::judge_download(room, call, outcome),
+        "download" => return attachments::judge_download(room, call, outcome, when),
         "export" => return global::judge_export(room, has_ended, call, outcome),
         "receipt" => {
             refusals.when(!(1..=room.head()).contains(&receipt), "position_ahead");

@@ -38,7 +38,7 @@ impl Obstacles {
 /// The options of the feature `accounts` are not listed, because they are sent only after a login that has it.
 fn needs_release_4(call: &Call) -> bool {
     match call.method {
-        "reactions" | "attachment_remove" => true,
+        "reactions" | "attachment_remove" | "upload_cancel" => true,
         "room_update" => call.gives("regions"),
         "history" => call.is_set("around_unread") || call.members["replies"] == false,
         "publish" => call.is_set("mention_room"),

@@ -278,6 +278,7 @@ fn apply(state: &mut State, write: Write<'_>, result: &Value) -> Verdict {
             }
             return state.people_mut().devices.apply(call, result, write.answer.follows_unknown);
         }
+        "upload_cancel" => attachments::cancel(state.room_mut(call.room()), call),
         "inbox_set" => members::set_inbox(state.room_mut(call.room()), call),
         "upload" | "forward" => return attachments::begin(state.room_mut(call.room()), write, result),
         "room_open" => return rooms::open(state, call, result),

@@ -154,7 +154,7 @@ impl World<'_> {
     /// Answers the requests of a test copy's edge at once. That cluster has uploaded nothing.
     pub(crate) fn serve_store_to_copy(&mut self, edge: &mut Edge) {
         while let Some(lookup) = edge.next_lookup() {
-            let has_faults = !self.healed;
+            let has_faults = !self.healed && !self.store().seems_abandoned;
             edge.lookup_ended(lookup.ticket, Some(self.store().read(lookup.objects, has_faults)));
         }
 

@@ -72,6 +72,7 @@ pub(super) static ROUTES: &[Route] = &[
     route(Method::POST, "/v1/device-lookups", "devices"),
     creating("/v1/rooms/{room}/attachments", "upload"),
     route(Method::GET, "/v1/rooms/{room}/attachments/{attachment}", "download"),
+    route(Method::DELETE, "/v1/rooms/{room}/uploads/{attachment}", "upload_cancel"),
     creating("/v1/rooms/{room}/attachment-copies", "forward"),
     route(Method::DELETE, "/v1/rooms/{room}/messages/{seq}/attachments/{attachment}", "attachment_remove"),
     route(Method::GET, "/v1/rooms/{room}/messages/{seq}/reactions", "reactions"),
