@@ -7,7 +7,9 @@ const LIMIT = 600_000;
 const outfile = "dist/standalone.js";
 
 buildSync({ entryPoints: ["dist/index.js"], outfile, bundle: true, minify: true, format: "esm", target: "es2022" });
-buildSync({ entryPoints: ["scripts/inline-module.js"], outfile: "dist/module/inline.js", bundle: true, format: "esm", target: "es2022", loader: { ".wasm": "binary" } });
+buildSync({
+  entryPoints: ["scripts/development.js"], outdir: "dist", bundle: true, external: ["./index.js"], format: "esm", target: "es2022", loader: { ".wasm": "binary" },
+});
 
 const [script, module] = [outfile, "wasm/device_bg.wasm"].map((file) => gzipSync(readFileSync(file), { level: 9 }).length);
 console.log(`gzipped: ${script} bytes of JavaScript and ${module} of WebAssembly (limit ${LIMIT} together)`);

@@ -13,13 +13,13 @@ export interface HostSetup {
   client: Client;
   store: Store;
   options: Record<string, unknown>;
-  wasm?: URL | string;
+  wasm?: URL | string | Uint8Array;
 }
 
 let loaded: Promise<unknown> | undefined;
 
-function load(url: URL | string | undefined): Promise<unknown> {
-  return (loaded ??= init({ module_or_path: fetchModule(url, () => new URL("../wasm/device_bg.wasm", import.meta.url)) }).catch((cause: unknown) => {
+function load(source: HostSetup["wasm"] = new URL("../wasm/device_bg.wasm", import.meta.url)): Promise<unknown> {
+  return (loaded ??= init({ module_or_path: source instanceof Uint8Array ? source : fetchModule(source) }).catch((cause: unknown) => {
     loaded = undefined;
     throw new ClientError("invalid_argument", "the WebAssembly module cannot be loaded; the option `wasm` gives its URL", cause);
   }));

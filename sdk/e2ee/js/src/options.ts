@@ -25,8 +25,8 @@ export interface EncryptionOptions {
   resend?: boolean;
   /** Closes it, also while it waits to be linked. */
   signal?: AbortSignal;
-  /** The URL of `tigerchat-e2ee/device.wasm`, for a bundler that does not find it. */
-  wasm?: URL | string;
+  /** The URL or the content of `tigerchat-e2ee/device.wasm`, for a bundler that does not find it. */
+  wasm?: URL | string | Uint8Array;
 }
 
 export function addressOf(client: Client): string {

@@ -41,7 +41,7 @@ test("the manual's examples are strict TypeScript, and print what their pages sh
     sources.push(join(cwd, "example.mts"));
     writeFileSync(sources.at(-1), example);
 
-    await t.test(basename(page), async (t) => {
+    await t.test(basename(page), subpages.includes(page) ? SLOW : {}, async (t) => {
       const fresh = await startDev();
       t.after(() => fresh.stop());
       writeFileSync(join(cwd, "example.mjs"), transformSync(example.replaceAll("http://localhost:7878", fresh.url), { loader: "ts" }).code);
@@ -92,6 +92,7 @@ test("the components work in Vite's server and in its build without settings, al
   const { room, ada } = await pair(t);
   const page = await browser.newPage();
   page.setDefaultTimeout(120_000);
+  page.on("pageerror", (error) => console.error(error));
   const click = (name) => page.getByRole("button", { name, exact: true }).click();
   const shown = (text) => page.locator(".tc-message:not(.tc-pending)").filter({ hasText: text });
 

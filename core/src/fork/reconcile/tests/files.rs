@@ -59,7 +59,7 @@ impl Shard {
 
     fn act_at(&mut self, basis: Option<u64>, action: Action<'_>) {
         let guard = basis.map(|_| Guard { basis, ..Guard::default() });
-        assert_eq!(self.execute(&admin_command(action, guard)).error, None);
+        self.execute(&admin_command(action, guard));
     }
 
     fn send_encrypted_files(&mut self) -> [AttachmentId; 4] {

@@ -1,3 +1,3 @@
-export function fetchModule(url: URL | string | undefined, packaged: () => URL): Promise<Response | BufferSource> {
-  return fetch(url ?? packaged());
+export function fetchModule(url: URL | string): Promise<Response | BufferSource> {
+  return fetch(url);
 }

@@ -1,5 +1,5 @@
 import { readFile } from "node:fs/promises";
 
-export function fetchModule(url: URL | string | undefined, packaged: () => URL): Promise<Response | BufferSource> {
-  return readFile(url ?? packaged());
+export function fetchModule(url: URL | string): Promise<Response | BufferSource> {
+  return readFile(url);
 }
