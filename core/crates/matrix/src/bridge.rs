@@ -18,6 +18,7 @@ use crate::links::{self, Context, Link, remove};
 use crate::matrix::event::Event;
 use crate::matrix::names::Names;
 use crate::output::{Direction, LinkStatus, Output, Totals};
+use crate::recovery::registry;
 use crate::scheduler::{Side, Task};
 use crate::shared::{Login, Port, Shared, Timing};
 use crate::store::{Store, Tables};
@@ -48,7 +49,8 @@ impl Bridge {
             names,
             timing,
             tables,
-            tag,
+            tag: Cell::new(tag),
+            registry: RefCell::default(),
             scheduler: RefCell::default(),
             login: RefCell::default(),
             links: RefCell::default(),
@@ -63,6 +65,7 @@ impl Bridge {
         links::load(&shared);
         let mut this = Self { shared, tasks: BTreeMap::new() };
         this.spawn(Task::Changes, watch::follow_changes);
+        this.spawn(Task::Registry, registry::maintain);
         this.spawn(Task::Probe, watch::probe_homeserver);
         this.spawn(Task::Control, create::serve_orders);
         this
@@ -160,9 +163,14 @@ impl Bridge {
     /// # Errors
     /// If the room has no link.
     pub fn unlink(&mut self, room: &str) -> Result<(), Failure> {
+        registry::note_unlink(&self.shared, room);
         match self.shared.link_of(room).filter(|it| it.room == room) {
             Some(link) => remove::begin(&self.shared, &link, false),
             None if self.shared.links.borrow().values().any(|it| it.room == room) => {}
+            None if !self.shared.registry.borrow().is_merged => {
+                return Err(Code::HomeserverUnavailable
+                    .failure("the homeserver's list of links has not been read yet"));
+            }
             None => {
                 return Err(Code::NotLinked.failure("the room has no link: `status` lists those that have"));
             }
@@ -209,7 +217,7 @@ impl Bridge {
     /// The result of the last ping, once there is one.
     #[must_use]
     pub fn homeserver(&self) -> Option<Result<(), Failure>> {
-        self.shared.homeserver.borrow().clone()
+        self.shared.homeserver.borrow().clone().map(|ping| ping.and(registry::check(&self.shared)))
     }
 
     #[must_use]

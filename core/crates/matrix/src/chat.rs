@@ -119,6 +119,11 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
+    /// Whether it takes a reaction back.
+    pub(crate) fn is_withdrawal(&self) -> bool {
+        self.kind == REACTION && self.body()["remove"] == true
+    }
+
     pub(crate) fn json(&self) -> &str {
         self.body.as_deref().map_or("null", RawValue::get)
     }

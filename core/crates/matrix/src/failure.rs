@@ -71,6 +71,8 @@ codes! {
     DatabaseFailed = 21017, "database_failed", false;
     DatabaseForeign = 21018, "database_foreign", false;
     StoreUnavailable = 21019, "store_unavailable", true;
+    DatabaseBehind = 21025, "database_behind", false;
+    HomeserverBehind = 21026, "homeserver_behind", false;
 }
 
 impl Failure {

@@ -18,6 +18,7 @@ mod matrix;
 mod media;
 mod outbound;
 mod output;
+mod recovery;
 mod scheduler;
 mod shared;
 mod store;

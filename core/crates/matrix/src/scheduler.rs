@@ -17,6 +17,7 @@ pub(crate) const NEVER: u64 = u64::MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Task {
+    Registry,
     Changes,
     Probe,
     Control,
@@ -74,6 +75,13 @@ impl Scheduler {
         if let Some(waiter) = self.waiters.get_mut(&task) {
             waiter.is_woken = true;
             self.ready.insert(task);
+        }
+    }
+
+    /// Wakes all tasks of a link.
+    pub(crate) fn wake_link(&mut self, id: u64) {
+        for direction in Direction::BOTH {
+            self.wake(Task::Link(id, direction));
         }
     }
 

@@ -16,6 +16,8 @@ use crate::links::create::Order;
 use crate::matrix::Request;
 use crate::matrix::names::Names;
 use crate::output::{Direction, Output, Totals};
+use crate::recovery::anchors;
+use crate::recovery::registry::Registry;
 use crate::scheduler::{NEVER, Scheduler, Side, Task};
 use crate::store::Tables;
 
@@ -68,7 +70,8 @@ pub(crate) struct Shared {
     pub(crate) timing: Timing,
     pub(crate) tables: Tables,
     /// It is in every key that this database has made.
-    pub(crate) tag: u32,
+    pub(crate) tag: Cell<u32>,
+    pub(crate) registry: RefCell<Registry>,
     pub(crate) scheduler: RefCell<Scheduler>,
     /// The last login, with its time on the host's clock.
     pub(crate) login: RefCell<Option<(Login, u64)>>,
@@ -144,6 +147,11 @@ impl Port {
 
     /// Returns the body of the response.
     pub(crate) async fn send_request(&self, request: Request) -> Result<String> {
+        anchors::send_guarded(self, request).await
+    }
+
+    /// Does not look for a restore of the homeserver first.
+    pub(crate) async fn send_unguarded(&self, request: Request) -> Result<String> {
         self.call(Side::Matrix, |id| Output::Matrix(id, request)).await
     }
 

@@ -7,8 +7,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::chat::number;
-use crate::failure::{Code, Result, unless_refused};
-use crate::links::create::links_made;
+use crate::failure::Code;
 use crate::matrix::Request;
 use crate::output::Direction;
 use crate::scheduler::{NEVER, Task};
@@ -68,7 +67,11 @@ pub(crate) async fn follow_changes(port: Port) {
 /// A successful ping also makes Synapse resend its transactions at once.
 pub(crate) async fn probe_homeserver(port: Port) {
     loop {
-        let result = probe(&port).await;
+        let result = port.send_request(Request::Ping).await.map(drop);
+        if result.as_ref().is_err_and(|it| it.is(Code::HomeserverUnavailable)) {
+            // It may return with older members.
+            port.links.borrow().values().for_each(|it| it.compare_at.set(0));
+        }
         let pause = result.as_ref().err().map_or(0, |it| it.retry_after_ms).max(port.timing.probe);
         // A homeserver that was down may have lost transactions, and one that cannot reach the bridge sends none.
         if matches!(port.homeserver.replace(Some(result)), Some(Err(_))) {
@@ -76,17 +79,4 @@ pub(crate) async fn probe_homeserver(port: Port) {
         }
         port.sleep(pause).await;
     }
-}
-
-async fn probe(port: &Port) -> Result {
-    port.send_request(Request::Ping).await?;
-    // A volume may be missing, and the old links' removals and erasures would stop unnoticed.
-    if links_made(port) == 0
-        && unless_refused(port.execute(Request::GetNote).await)?.is_some()
-        && links_made(port) == 0
-    {
-        let cause = "this bridge has made links, but its database is new: bring the data folder back, or link a room to start over";
-        return Err(Code::DatabaseForeign.failure(cause));
-    }
-    Ok(())
 }

@@ -99,6 +99,15 @@ impl Host {
         self.store.rows.borrow().clone()
     }
 
+    /// By the link's number.
+    pub(crate) fn link_records(&self) -> BTreeMap<u64, Value> {
+        let parse = |(key, record): (String, String)| {
+            let id = u64::from_str_radix(&key["links/".len()..], 16).expect("it is a number");
+            (id, serde_json::from_str(&record).expect("it is JSON"))
+        };
+        self.store.scan("links/", "links0", false, usize::MAX).into_iter().map(parse).collect()
+    }
+
     /// Stops the bridge, and replaces its database.
     pub(crate) fn put_back(&mut self, rows: Rows, cluster: &mut dyn Network, ledger: &mut Ledger) {
         self.crash(cluster, ledger);

@@ -1,13 +1,18 @@
-//! The faults that put back an older copy of the bridge's database, or of the homeserver's.
-//!
-//! Invariant: the checkers excuse nothing because of them.
+//! The faults that lose the bridge's database, or put back an older copy of it or of the homeserver's.
+
+use std::collections::BTreeSet;
 
 use io_sim::application::{Application as _, Network, OlderStore};
 
 use crate::homeserver::Database;
 use crate::host::Rows;
 use crate::ledger::Ledger;
-use crate::scenario::Scenario;
+use crate::scenario::{LinkState, Scenario};
+
+/// The percentage of runs in which a store goes back without the option `older`.
+const SHARES: [(OlderStore, u64); 2] = [(OlderStore::Bridge, 35), (OlderStore::Homeserver, 20)];
+/// The percentage of the bridge's copies that are empty.
+const LOST: u64 = 40;
 
 #[derive(Debug)]
 enum Snapshot {
@@ -22,35 +27,89 @@ pub(crate) struct Rollback {
     copy_at: u32,
     put_back_at: u32,
     snapshot: Option<Snapshot>,
+    /// The ledger's count when the copy was made.
+    link_changes: [u32; 3],
 }
 
 impl Rollback {
-    /// `None` for a store that is not part of this scenario.
-    pub(crate) fn plan(store: OlderStore, ledger: &mut Ledger) -> Option<Self> {
-        matches!(store, OlderStore::Bridge | OlderStore::Homeserver).then(|| {
-            let copy_at = 5 + ledger.below(50) as u32;
-            Self { store, copy_at, put_back_at: copy_at + 5 + ledger.below(30) as u32, snapshot: None }
-        })
+    pub(crate) fn plan(required: &BTreeSet<OlderStore>, ledger: &mut Ledger) -> Vec<Self> {
+        let mut rollbacks = Vec::new();
+        for (store, share) in SHARES {
+            if required.contains(&store) || (required.is_empty() && ledger.chance(share)) {
+                let copy_at = 5 + ledger.below(50) as u32;
+                let put_back_at = copy_at + 5 + ledger.below(30) as u32;
+                rollbacks.push(Self { store, copy_at, put_back_at, snapshot: None, link_changes: [0; 3] });
+            }
+        }
+        rollbacks
     }
 }
 
 impl Scenario {
     pub(crate) fn roll_back_stores(&mut self, cluster: &mut dyn Network) {
         let progress = self.progress();
-        for rollback in self.rollbacks.iter_mut().filter(|it| it.copy_at <= progress) {
-            rollback.snapshot.get_or_insert_with(|| match rollback.store {
-                OlderStore::Bridge => Snapshot::Bridge(self.host.rows()),
-                _ => Snapshot::Homeserver(Box::new(self.homeserver.database())),
-            });
+        let is_due =
+            |it: &Rollback| it.put_back_at <= progress || (it.copy_at <= progress && it.snapshot.is_none());
+        if !self.rollbacks.iter().any(is_due) || !self.are_links_listed() {
+            return;
         }
 
-        for rollback in self.rollbacks.extract_if(.., |it| it.put_back_at <= progress) {
-            self.ledger.count("older stores");
-            self.ledger.notes.push(format!("an older store is put back: {:?}", rollback.store));
-            match rollback.snapshot.expect("it is made first") {
-                Snapshot::Bridge(rows) => self.host.put_back(rows, cluster, &mut self.ledger),
-                Snapshot::Homeserver(database) => self.homeserver.put_back(*database, &mut self.ledger),
+        for mut rollback in std::mem::take(&mut self.rollbacks) {
+            // The operator must replace a link whose Matrix room the homeserver has lost.
+            let has_other_links = rollback.link_changes != self.ledger.link_changes;
+            if rollback.store == OlderStore::Homeserver
+                && has_other_links
+                && rollback.snapshot.take().is_some()
+            {
+                rollback.put_back_at = rollback.put_back_at.max(progress + 5);
             }
+
+            if let Some(snapshot) = rollback.snapshot.take_if(|_| rollback.put_back_at <= progress) {
+                self.put_back(snapshot, cluster);
+                continue;
+            }
+            if rollback.copy_at <= progress && rollback.snapshot.is_none() {
+                rollback.snapshot = Some(self.copy(rollback.store));
+                rollback.link_changes = self.ledger.link_changes;
+            }
+            self.rollbacks.push(rollback);
+        }
+    }
+
+    /// Nothing can rebuild a `link` or an `unlink` that only the lost database knew of.
+    fn are_links_listed(&self) -> bool {
+        let listed = self.homeserver.listed_links();
+        let is_listed = |(id, record): (u64, serde_json::Value)| {
+            ["ending", "matrix_rooms"].iter().all(|it| listed[id.to_string()][it] == record[it])
+        };
+        let is_linking = self.links.iter().any(|it| matches!(it, LinkState::Wanted(1..)));
+        !is_linking && self.host.link_records().into_iter().all(is_listed)
+    }
+
+    fn copy(&mut self, store: OlderStore) -> Snapshot {
+        self.ledger.notes.push(format!("a store is copied: {store:?}"));
+        match store {
+            OlderStore::Bridge if self.ledger.chance(LOST) => Snapshot::Bridge(Rows::new()),
+            OlderStore::Bridge => Snapshot::Bridge(self.host.rows()),
+            _ => Snapshot::Homeserver(Box::new(self.homeserver.database())),
+        }
+    }
+
+    fn put_back(&mut self, snapshot: Snapshot, cluster: &mut dyn Network) {
+        let fault = match &snapshot {
+            Snapshot::Bridge(rows) if rows.is_empty() => "lost databases",
+            Snapshot::Bridge(_) => "older databases",
+            Snapshot::Homeserver(_) => "restores of the homeserver",
+        };
+        self.ledger.count("older stores");
+        self.ledger.count(fault);
+        self.ledger.notes.push(format!("a store is put back: {fault}"));
+
+        match snapshot {
+            Snapshot::Bridge(rows) => {
+                self.host.put_back(rows, cluster, &mut self.ledger);
+            }
+            Snapshot::Homeserver(database) => self.homeserver.put_back(*database, &mut self.ledger),
         }
     }
 }

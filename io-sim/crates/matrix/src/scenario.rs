@@ -93,7 +93,7 @@ impl Scenario {
             on_the_way: Vec::new(),
             uploads: Vec::new(),
             has_missed_deletion: false,
-            rollbacks: older.iter().filter_map(|it| Rollback::plan(*it, &mut ledger)).collect(),
+            rollbacks: Rollback::plan(older, &mut ledger),
             phase: Phase::Linking,
             audits: Default::default(),
             due: CALM_PHASE_MS,

@@ -64,7 +64,7 @@ fn key_of(event: &Event) -> String {
 
 /// Whether the bridge has made this entry for a Matrix user. Nobody else has both such a name and such a key.
 pub(crate) fn is_ours(cx: &Context, entry: &Entry) -> bool {
-    cx.names.is_matrix_user(&entry.author) && Key::parse(&entry.key).is_some_and(|it| it.tag == cx.tag)
+    cx.names.is_matrix_user(&entry.author) && Key::parse(&entry.key).is_some_and(|it| it.tag == cx.tag.get())
 }
 
 /// Takes one of the bridge's own messages, edits or reactions from the room's log.
@@ -79,6 +79,10 @@ pub(crate) async fn recognize(cx: &Context, entry: &Entry) -> Result {
         unless_denied(cx.command::<Value>(None, "erase", json!({"seq": entry.seq})).await)?;
     }
     Ok(())
+}
+
+pub(crate) fn has_intent(cx: &Context, key: Key) -> bool {
+    intents(cx).get(&ordered(key.event)).is_some_and(|it| it.time == key.time)
 }
 
 /// After a restore, an intent's entry may have any position from the link's on.
@@ -102,7 +106,7 @@ pub(super) async fn execute(cx: &Context, event: &Event, command: Command<'_>) -
     }
     let (time, from) = earlier.as_ref().map_or((cx.unix(), cx.link.head.get() + 1), |it| (it.time, it.from));
     intents(cx).put(&key_of(event), &Intent { time, from, mapping: mapping.clone(), refusal: None });
-    let key = Key { time, tag: cx.tag, event: Key::event_of(&event.id), part }.text();
+    let key = Key { time, tag: cx.tag.get(), event: Key::event_of(&event.id), part }.text();
     members["key"] = key.clone().into();
     let failure = match cx.command::<Commit>(Some(&event.sender), method, members).await {
         Ok(commit) if !commit.duplicate => return Ok(done(cx, event, mapping, commit.seq, commit.chain)),

@@ -18,6 +18,7 @@ use crate::matrix::state::TOMBSTONE_EVENT;
 use crate::matrix::{LEVELS_EVENT, MEMBER_EVENT, MESSAGE_EVENT, NAME_EVENT, REACTION_EVENT};
 use crate::outbound::sending;
 use crate::output::{Direction, Report};
+use crate::recovery::anchors;
 use crate::scheduler::NEVER;
 
 pub(crate) async fn step(cx: &Context) -> Result<Next> {
@@ -39,6 +40,7 @@ pub(crate) async fn step(cx: &Context) -> Result<Next> {
 async fn advance(cx: &Context) -> Result<Next> {
     let (announced, from) = (queue::end(cx, &cx.link), cx.record().token.clone());
     let page = cx.timeline(&cx.matrix_room(), from, false).await?;
+    anchors::note_read(cx, &page);
     let is_in_page = |id: &str| page.events.iter().flatten().any(|it| it.id == id);
     for event in &page.events {
         let Some(event) = event else {

@@ -14,8 +14,9 @@ use crate::failure::{Code, Result, unless_refused};
 use crate::matrix::Request;
 use crate::matrix::state::{self, RoomState};
 use crate::output::Output;
+use crate::recovery::{Recovery, registry};
 use crate::scheduler::{NEVER, Task};
-use crate::shared::Port;
+use crate::shared::{Port, Shared};
 
 const ATTEMPTS: u32 = 8;
 const BOT_NAME: &str = "TigerChat bridge";
@@ -37,7 +38,7 @@ pub(crate) async fn serve_orders(port: Port) {
         };
         let mut attempts = 1;
         let result = loop {
-            match link(&port, &order).await {
+            match link_and_list(&port, &order).await {
                 Err(failure) if failure.temporary && attempts < ATTEMPTS => {
                     port.back_off(attempts, &failure).await;
                 }
@@ -47,6 +48,14 @@ pub(crate) async fn serve_orders(port: Port) {
         };
         port.output(Output::Linked(order.ticket, result.map(|link| link.status(&port, port.now()))));
     }
+}
+
+async fn link_and_list(port: &Port, order: &Order) -> Result<Rc<Link>> {
+    registry::wait(port, None).await?;
+    let link = link(port, order).await?;
+    // The link exists, and waits by itself if the homeserver fails now.
+    drop(registry::wait(port, Some(&link)).await);
+    Ok(link)
 }
 
 async fn link(port: &Port, Order { room, to, .. }: &Order) -> Result<Rc<Link>> {
@@ -80,7 +89,6 @@ async fn link(port: &Port, Order { room, to, .. }: &Order) -> Result<Rc<Link>> {
         Some(to) => (adopt(port, to, None).await?, to.clone()),
         None => create(port, room, &info).await?,
     };
-    unless_refused(port.execute(Request::SetNote { content: json!({"has_linked": true}) }).await)?;
     let tag = format!("{:016x}", port.random());
     let token = port.timeline(&matrix_room, None, true).await?.start;
     let token =
@@ -107,6 +115,7 @@ async fn link(port: &Port, Order { room, to, .. }: &Order) -> Result<Rc<Link>> {
         chain: newest.chain,
         cluster,
         notices: vec![Notice { id: port.random(), is_for_matrix: false, text }],
+        recovery: Recovery { first_token: token.clone(), ..Recovery::default() },
         token,
         ..Record::default()
     };
@@ -118,8 +127,8 @@ async fn link(port: &Port, Order { room, to, .. }: &Order) -> Result<Rc<Link>> {
     Ok(link)
 }
 
-pub(crate) fn links_made(port: &Port) -> u64 {
-    port.tables.table("bridge").get("links").unwrap_or(0)
+pub(crate) fn links_made(shared: &Shared) -> u64 {
+    shared.tables.table("bridge").get("links").unwrap_or(0)
 }
 
 /// Returns whether the room is private.

@@ -17,6 +17,7 @@ use self::mappings::Mapping;
 use crate::failure::{Failure, Result};
 use crate::inbound::queue;
 use crate::output::{Direction, LinkStatus, Output, Report};
+use crate::recovery::{self, Recovery, Survey};
 use crate::scheduler::Task;
 use crate::shared::{Port, Shared};
 use crate::store::{Table, number_of, ordered};
@@ -43,6 +44,8 @@ pub(crate) struct Record {
     pub(crate) after_entry: u64,
     /// The time of the link's first Matrix event, in Unix milliseconds.
     pub(crate) since_event: u64,
+    #[serde(default)]
+    pub(crate) recovery: Recovery,
 
     /// The next entry for Matrix, the chain value before it, and the cluster id under which both hold.
     pub(crate) next: u64,
@@ -103,6 +106,9 @@ pub(crate) struct Link {
     pub(crate) room: String,
     pub(crate) epoch: u64,
     record: RefCell<Record>,
+    pub(crate) survey: RefCell<Survey>,
+    /// Until then the homeserver counts as not restored.
+    pub(crate) confirmed_until: Cell<u64>,
     /// Whether both rooms were fit at the last comparison. Nothing comes from Matrix otherwise.
     pub(crate) is_checked: Cell<bool>,
     pub(crate) compare_at: Cell<u64>,
@@ -181,6 +187,7 @@ impl Link {
         self.is_checked.set(false);
         self.compare_at.set(0);
         self.head.set(0);
+        self.survey.take();
         self.health.take();
         self.last_error.take();
     }
@@ -240,7 +247,7 @@ impl Context {
         let mut failures = 0_u32;
         loop {
             self.link.health.borrow_mut()[direction as usize].busy_since.get_or_insert(self.now());
-            let result = step(&self).await;
+            let result = recovery::before(&self, &step).await;
             failures = if result.is_ok() { 0 } else { failures.saturating_add(1) };
             self.scheduler.borrow_mut().waiter(self.task).is_failing = failures > 0;
             self.note_result(direction, &result, failures);

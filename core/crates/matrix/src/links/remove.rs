@@ -17,11 +17,13 @@ use crate::matrix::state::{RoomState, TOMBSTONE_EVENT};
 use crate::matrix::{Change, Request};
 use crate::outbound::{erasures, notice_body, sending};
 use crate::output::Report;
+use crate::recovery::registry;
 use crate::shared::Shared;
 use crate::store::ordered;
 
 pub(crate) fn begin(shared: &Shared, link: &Link, is_deleted: bool) {
     link.update(shared, |it| it.ending = Some(if is_deleted { Ending::Deleted } else { Ending::Unlinked }));
+    registry::note_ending(shared, link);
     shared.index.borrow_mut().retain(|_, it| it.id != link.id);
     shared.restarts.borrow_mut().insert(link.id);
 }

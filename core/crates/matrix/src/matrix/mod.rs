@@ -30,7 +30,7 @@ pub(crate) const LEVELS_EVENT: &str = "m.room.power_levels";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Ping,
-    /// The bot's account data, in which the homeserver remembers that the bridge has made links.
+    /// The bot's account data, in which the homeserver keeps the list of links.
     GetNote,
     SetNote {
         content: Value,
@@ -138,7 +138,7 @@ pub enum Change {
 }
 
 /// A page of a room's timeline.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Timeline {
     /// `None` for one that cannot be read.
     pub(crate) events: Vec<Option<Event>>,

@@ -32,6 +32,9 @@ enum Way {
 
 /// A message has one event, which has its first file, and one more for each further file.
 pub(super) async fn carry(cx: &Context, entry: &Entry) -> Result {
+    if entry.seq < cx.record().recovery.last_sent && !entry.is_withdrawal() {
+        return Ok(());
+    }
     carry_first(cx, entry).await?;
     let files = if entry.kind == MESSAGE { media::files_of(entry) } else { Vec::new() };
     while let Some(mut mapping) = cx.mapping(entry.seq).filter(|it| it.room == cx.room_index())

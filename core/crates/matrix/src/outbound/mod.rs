@@ -7,7 +7,7 @@ pub(crate) mod erasures;
 mod ghosts;
 pub(crate) mod members;
 mod messages;
-mod position;
+pub(crate) mod position;
 mod removed_files;
 pub(crate) mod sending;
 mod titles;
@@ -22,12 +22,12 @@ use crate::failure::{Result, unless_refused};
 use crate::inbound::commands;
 use crate::links::{Context, Next, remove};
 use crate::output::Report;
+use crate::recovery;
 
 /// For how long the entries of a page are used, in milliseconds. They may have been erased since.
 const PAGE_LIFETIME: u64 = 1_000;
 
 pub(crate) async fn step(cx: &Context) -> Result<Next> {
-    position::verify(cx).await?;
     match advance(cx).await {
         Err(failure) if failure.is_room_gone() => {
             cx.report(Report::Deleted);
@@ -76,6 +76,7 @@ async fn advance(cx: &Context) -> Result<Next> {
 
 async fn carry(cx: &Context, entry: &Entry) -> Result {
     match entry.kind {
+        _ if recovery::entries::take(cx, entry) => Ok(()),
         MESSAGE | EDIT | REACTION if commands::is_ours(cx, entry) => commands::recognize(cx, entry).await,
         MESSAGE | EDIT | REACTION if entry.erased || entry.origin["superseded"] == true => Ok(()),
         MESSAGE if entry.author == cx.logged_in().await.user && entry.body()["bridge"] == "matrix" => Ok(()),

@@ -4,6 +4,7 @@ use alloc::string::String;
 
 use serde_json::json;
 
+use super::sending::LASTING_DIGITS;
 use crate::failure::{Code, Result};
 use crate::inbound::commands;
 use crate::links::Context;
@@ -11,14 +12,17 @@ use crate::output::Report;
 
 pub(super) fn skip_gap(cx: &Context, first: u64) {
     cx.update(|it| (it.next, it.chain, it.sending, it.has_missed) = (first, String::new(), None, true));
-    cx.add_notice("Some TigerChat messages have expired before the bridge could copy them.");
     cx.link.compare_at.set(0);
+    if first <= cx.record().recovery.last_sent + 1 {
+        return;
+    }
+    cx.add_notice("Some TigerChat messages have expired before the bridge could copy them.");
     cx.totals.borrow_mut().gaps += 1;
     cx.report(Report::Gap);
 }
 
 /// Under a new cluster id, keeps only what still has its chain value.
-pub(super) async fn verify(cx: &Context) -> Result {
+pub(crate) async fn verify(cx: &Context) -> Result {
     let cluster = cx.logged_in().await.cluster;
     if cx.record().cluster == cluster {
         return Ok(());
@@ -47,6 +51,8 @@ pub(super) async fn verify(cx: &Context) -> Result {
     if !is_sending_kept(cx).await? {
         change_tag(cx);
     }
+    let last_kept = cx.last_mapping().map_or(0, |it| it.0);
+    cx.update(|it| it.recovery.last_sent = it.recovery.last_sent.min(last_kept));
     commands::search_from_start(cx);
     cx.update(|it| (it.cluster, it.has_missed) = (cluster, true));
     Ok(())
@@ -67,8 +73,8 @@ async fn rewind(cx: &Context, lost: u64) -> Result {
 }
 
 /// Gives up the event in flight.
-fn change_tag(cx: &Context) {
-    let tag = alloc::format!("{:016x}", cx.random());
+pub(crate) fn change_tag(cx: &Context) {
+    let tag = alloc::format!("{:.LASTING_DIGITS$}{:08x}", cx.record().tag, cx.random() as u32);
     cx.update(|it| (it.sending, it.former_tag) = (None, Some(core::mem::replace(&mut it.tag, tag))));
 }
 

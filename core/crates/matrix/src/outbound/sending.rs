@@ -16,9 +16,11 @@ use crate::links::mappings::Mapping;
 use crate::matrix::event::Event;
 use crate::matrix::{MESSAGE_EVENT, REACTION_EVENT, Request};
 
-const MARK: &str = "tigerchat.entry";
+pub(crate) const MARK: &str = "tigerchat.entry";
+/// All tags of a link begin with the same digits.
+pub(super) const LASTING_DIGITS: usize = 8;
 
-fn event_type(kind: u8) -> &'static str {
+pub(crate) fn event_type(kind: u8) -> &'static str {
     if kind == REACTION { REACTION_EVENT } else { MESSAGE_EVENT }
 }
 
@@ -118,5 +120,7 @@ pub(crate) fn recognize(cx: &Context, event: &Event) -> bool {
 /// Whether an event of the bot or of a ghost stands for one of this link's entries.
 pub(crate) fn has_mark(cx: &Context, event: &Event) -> bool {
     let (record, tag) = (cx.record(), &event.content()[MARK]["link"]);
-    *tag == record.tag || record.former_tag.as_ref().is_some_and(|it| *tag == *it)
+    let lasting = tag.as_str().and_then(|it| it.get(..LASTING_DIGITS));
+    lasting.is_some_and(|it| record.tag.starts_with(it))
+        || record.former_tag.as_ref().is_some_and(|it| *tag == *it)
 }

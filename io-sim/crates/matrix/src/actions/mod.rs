@@ -66,10 +66,12 @@ impl Scenario {
             }
             (LinkState::Linked, _) => {
                 let Some(bridge) = &mut self.host.bridge else { return };
+                if let Err(failure) = bridge.unlink(ROOMS[LOBBY]) {
+                    assert!(failure.temporary, "{failure}");
+                    return;
+                }
                 self.ledger.count("unlinked or deleted rooms");
                 self.ledger.notes.push("the operator unlinks the open room".into());
-                let unlinked = bridge.unlink(ROOMS[LOBBY]);
-                assert!(unlinked.is_ok() || self.ledger.counts.contains_key("older stores"), "{unlinked:?}");
                 self.host.commit();
                 self.links[LOBBY] = LinkState::None;
             }

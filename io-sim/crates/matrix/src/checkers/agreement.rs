@@ -34,10 +34,20 @@ pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
             && !is_excused(end, draft.room, event, message)
         {
             compared += 1;
-            end.excuse(check_message(end, event, message), || end.loss(at))?;
+            end.excuse(check_message(end, event, message), || {
+                end.loss(at).or_else(|| lost_relation(end, event))
+            })?;
         }
     }
     Ok(compared)
+}
+
+/// Whether a restore of the homeserver has lost an edit of a message, or a reaction to it or to one of its files.
+fn lost_relation(end: &End<'_>, event: &Event) -> Option<&'static str> {
+    let parts = parts(end, event);
+    let lost = end.run.homeserver.lost.iter();
+    let mut targets = lost.filter_map(|it| it.relation("m.replace").or(it.relation("m.annotation")));
+    targets.any(|it| parts.contains(&it)).then_some("matrix-event-lost")
 }
 
 /// The ids of a message's first event, and of those of its further files.
@@ -49,7 +59,7 @@ fn parts<'a>(end: &End<'a>, event: &'a Event) -> Vec<&'a str> {
             && (&it.room, &it.sender, entry(it)) == (&event.room, &event.sender, entry(event))
             && it.redacted_by != Some(names().bot())
     };
-    let further = end.run.homeserver.rooms.events.iter().filter(is_further);
+    let further = end.run.homeserver.rooms.events.iter().chain(&end.run.homeserver.lost).filter(is_further);
     [event].into_iter().chain(further).map(|it| it.id.as_str()).collect()
 }
 

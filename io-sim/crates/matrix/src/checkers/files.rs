@@ -33,7 +33,8 @@ pub(super) fn check(end: &End<'_>) -> Verdict<[u64; 2]> {
                 counts[0] += 1;
                 let has_crossed = events.iter().any(|it| it.redacted_by != Some(names().bot()));
                 let verdict = require(NAME, has_crossed, || format!("{file} of {now} is lost"));
-                end.excuse(verdict, || end.loss(at))?;
+                let is_lost = end.run.homeserver.lost.iter().any(|it| it.content["filename"] == file["name"]);
+                end.excuse(verdict, || end.loss(at).or(is_lost.then_some("matrix-event-lost")))?;
             }
         }
     }

@@ -3,7 +3,7 @@
 use io_sim::application::number;
 use serde_json::Value;
 
-use super::{End, Verdict};
+use super::{End, Verdict, draft_of_event};
 use crate::homeserver::rooms::Event;
 use crate::writes::Write;
 
@@ -29,10 +29,20 @@ impl End<'_> {
         self.loss_in_fork(at)
     }
 
+    /// Whether a restore of the homeserver has lost a draft's event.
+    fn lost_event(&self, at: usize) -> Option<&'static str> {
+        self.run
+            .homeserver
+            .lost
+            .iter()
+            .any(|it| draft_of_event(it) == Some(at))
+            .then_some("matrix-event-lost")
+    }
+
     /// Why a draft may never have crossed. A change of its link excuses only those that were still on their way.
     pub(super) fn loss_on_the_way(&self, at: usize) -> Option<&'static str> {
         let loss = if self.is_overtaken(at) { self.loss_in_fork(at) } else { self.loss(at) };
-        loss.or_else(|| self.gap(at))
+        loss.or_else(|| self.gap(at)).or_else(|| self.lost_event(at))
     }
 
     /// Whether the same link has carried a later draft in the same direction.

@@ -13,6 +13,8 @@ use crate::ledger::Ledger;
 
 /// When the bridge's HTTP client gives up.
 const TIMEOUT_MS: u64 = 80;
+/// Longer than the bridge trusts a homeserver that has shown its last event.
+const RESTORE_MS: u64 = 110;
 
 /// The start of the bridge that has sent a request, and its id.
 type Caller = (u64, u64);
@@ -23,6 +25,8 @@ pub(crate) struct Homeserver {
     pub(crate) rooms: Rooms,
     pub(crate) is_faulty: bool,
     pub(crate) names: BTreeMap<String, String>,
+    /// The events that a restore has lost.
+    pub(crate) lost: Vec<rooms::Event>,
     note: Option<Value>,
     users: BTreeSet<String>,
     aliases: BTreeMap<String, String>,
@@ -73,6 +77,12 @@ impl Homeserver {
         self.requests.iter().map(|it| it.0).chain(for_bridge).min().unwrap_or(u64::MAX)
     }
 
+    /// The links in the bot's account data, by their number.
+    pub(crate) fn listed_links(&self) -> Value {
+        let list = self.note.as_ref().and_then(|it| it["list"].as_str()).unwrap_or("null");
+        serde_json::from_str::<Value>(list).expect("it is JSON")["links"].clone()
+    }
+
     pub(crate) fn database(&self) -> Database {
         Database {
             rooms: self.rooms.clone(),
@@ -89,6 +99,8 @@ impl Homeserver {
     pub(crate) fn put_back(&mut self, older: Database, ledger: &mut Ledger) {
         self.crash(ledger);
         self.requests.clear();
+        self.up_at += RESTORE_MS;
+        self.lost.extend_from_slice(&self.rooms.events[older.rooms.events.len()..]);
 
         self.rooms.put_back(older.rooms);
         self.names = older.names;

@@ -1,0 +1,144 @@
+//! The detection of a restored homeserver, by the newest events that a link knows of.
+//!
+//! Invariant: an anchor is replaced only just after it has been confirmed, so no newer event hides a loss.
+
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::failure::{Code, Result, unless_refused};
+use crate::links::Context;
+use crate::matrix::event::Event;
+use crate::matrix::{MEMBER_EVENT, Request, Timeline};
+use crate::output::Direction;
+use crate::scheduler::Task;
+use crate::shared::Port;
+use crate::store::Table;
+
+/// The last event that the link has read, has sent, and has redacted.
+const READ: &str = "read";
+const SENT: &str = "sent";
+const REDACTED: &str = "redacted";
+/// A confirmation holds for this fraction of the time between two pings. No homeserver is restored that fast.
+const CONFIRMATIONS_PER_PROBE: u64 = 5;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Anchor {
+    room: String,
+    event: String,
+}
+
+fn anchors(cx: &Context) -> Table<'_, Anchor> {
+    cx.table("anchors")
+}
+
+pub(super) fn was_redacted(cx: &Context, event: &str) -> bool {
+    cx.table::<bool>("redactions").get(event).is_some()
+}
+
+/// Takes the page at the link's position. Its last event stands for all that the page shows.
+pub(crate) fn note_read(cx: &Context, page: &Timeline) {
+    let Some(last) = page.events.iter().flatten().last() else { return };
+    anchors(cx).put(READ, &Anchor { room: cx.matrix_room(), event: last.id.clone() });
+
+    for name in [SENT, REDACTED] {
+        let Some(anchor) = anchors(cx).get(name) else { continue };
+        let shows = |it: &Event| {
+            if name == SENT { it.id == anchor.event } else { it.redacts() == Some(&anchor.event) }
+        };
+        if page.events.iter().flatten().any(shows) {
+            anchors(cx).delete(name);
+        }
+    }
+}
+
+/// Sends a request. If it reads or extends a link's timeline, the homeserver must first show the link's anchors.
+pub(crate) async fn send_guarded(port: &Port, request: Request) -> Result<String> {
+    let link = match port.task {
+        Task::Link(id, _) => port.links.borrow().get(&id).cloned(),
+        _ => None,
+    };
+    let is_guarded = matches!(
+        request,
+        Request::Send { .. } | Request::Redact { .. } | Request::Messages { .. } | Request::Member { .. }
+    );
+    let Some(link) = link.filter(|_| is_guarded) else { return port.send_unguarded(request).await };
+    let cx = &Context { port: port.clone(), link };
+
+    confirm(cx).await?;
+    let response = cx.send_unguarded(request.clone()).await;
+    match &response {
+        Ok(body) => note_response(cx, request, body),
+        Err(failure) if failure.is(Code::HomeserverUnavailable) => cx.link.confirmed_until.set(0),
+        Err(_) => {}
+    }
+    response
+}
+
+fn note_response(cx: &Context, request: Request, body: &str) {
+    match request {
+        Request::Send { room, .. } => {
+            let body: Value = serde_json::from_str(body).unwrap_or_default();
+            if let Some(event) = body["event_id"].as_str() {
+                anchors(cx).put(SENT, &Anchor { room, event: event.into() });
+            }
+        }
+        Request::Redact { room, event, .. } => {
+            cx.table("redactions").put(&event, &true);
+            // A redaction that the homeserver accepts and never applies must not start one recovery after another.
+            if !cx.record().recovery.is_homeserver_behind {
+                anchors(cx).put(REDACTED, &Anchor { room, event });
+            }
+            cx.wake_direction(Direction::FromMatrix);
+        }
+        // The response names no event, so the timeline is read.
+        Request::Member { .. } => cx.wake_direction(Direction::FromMatrix),
+        _ => {}
+    }
+}
+
+async fn confirm(cx: &Context) -> Result {
+    if cx.now() < cx.link.confirmed_until.get() {
+        return Ok(());
+    }
+
+    for (name, anchor) in anchors(cx).from("", usize::MAX) {
+        if !is_lost(cx, &name, &anchor).await? {
+            continue;
+        }
+        // The homeserver also hides events from a bot that was removed.
+        let request = Request::GetState { room: anchor.room, kind: MEMBER_EVENT, key: cx.names.bot() };
+        let member = unless_refused(cx.send_unguarded(request).await)?.unwrap_or_default();
+        if serde_json::from_str::<Value>(&member).is_ok_and(|it| it["membership"] == "join") {
+            begin_recovery(cx);
+            return cx.restart().await;
+        }
+        anchors(cx).delete(&name);
+    }
+    cx.link.confirmed_until.set(cx.now() + cx.timing.probe / CONFIRMATIONS_PER_PROBE);
+    Ok(())
+}
+
+async fn is_lost(cx: &Context, name: &str, anchor: &Anchor) -> Result<bool> {
+    let request = Request::Event { room: anchor.room.clone(), event: anchor.event.clone() };
+    let body = unless_refused(cx.send_unguarded(request).await)?;
+    if name == REDACTED {
+        return Ok(body.and_then(|it| Event::parse(&it)).is_some_and(|it| it.redacted_by().is_none()));
+    }
+    Ok(body.is_none())
+}
+
+fn begin_recovery(cx: &Context) {
+    for name in [READ, SENT, REDACTED] {
+        anchors(cx).delete(name);
+    }
+    cx.update(|it| it.recovery.is_homeserver_behind = true);
+    cx.add_notice("The bridge's homeserver has lost some events of this room. They are not copied again.");
+
+    // Their display names may be older too.
+    let ghosts = cx.tables.table::<u64>("ghosts");
+    for (user, _) in ghosts.from("", usize::MAX).into_iter().filter(|it| it.1 != 0) {
+        ghosts.put(&user, &0);
+    }
+}

@@ -1,0 +1,171 @@
+//! The rebuilding of mappings: a ghost's event names its entry in its mark, and a Matrix user's event is named by a key.
+
+use alloc::string::String;
+
+use serde_json::json;
+
+use super::entries::{NANOSECONDS_PER_MS, entry_for, mapping_for};
+use super::{Horizon, Survey};
+use crate::chat::{EDIT, Entry, MESSAGE, REACTION, number_in, unless_denied};
+use crate::failure::Result;
+use crate::links::Context;
+use crate::links::mappings::{Mapping, reaction_of};
+use crate::matrix::event::Event;
+use crate::matrix::{MESSAGE_EVENT, REACTION_EVENT};
+use crate::media;
+use crate::outbound::sending::{self, MARK};
+
+/// The most entries of one millisecond that are compared with a redacted event.
+const SIMULTANEOUS_MAX: usize = 20;
+
+/// Whether the bridge has sent or carried this event, although the database has no trace of that.
+pub(super) fn is_unaccounted(cx: &Context, event: &Event) -> bool {
+    if cx.has_seen(&event.id) {
+        return false;
+    }
+    if !cx.names.is_ours(&event.sender) {
+        return entry_for(cx, event).is_some_and(|it| !it.is_expected);
+    }
+
+    let record = cx.record();
+    let mark = &event.content()[MARK];
+    let position = [&mark["seq"], &mark["file"]].map(number_in);
+    let first_unsent = [record.next, record.sending.as_ref().map_or(0, |it| it.further.len() as u64 + 1)];
+    let is_given_up = record.former_tag.as_ref().is_some_and(|it| mark["link"] == *it);
+    sending::has_mark(cx, event) && position >= first_unsent && !is_given_up
+}
+
+pub(super) async fn match_with_entry(cx: &Context, survey: &mut Survey, event: &Event) -> Result {
+    if !cx.names.is_ours(&event.sender) {
+        match_carried(cx, survey, event);
+        return Ok(());
+    }
+    let is_content = matches!(&*event.kind, MESSAGE_EVENT | REACTION_EVENT);
+    let is_earlier = event.time() < cx.record().after_entry / NANOSECONDS_PER_MS;
+    if !is_content || is_earlier || cx.has_seen(&event.id) || cx.mapping_of(&event.id).is_some() {
+        return Ok(());
+    }
+
+    let result = match event.redacted_by() {
+        None => match_sent(cx, survey, event).await,
+        Some(moderator) if !cx.names.is_ours(moderator) && !survey.is_room_gone => {
+            match_redacted(cx, survey, event).await
+        }
+        Some(_) => Ok(()),
+    };
+    match result {
+        Err(failure) if failure.is_room_gone() => cx.restart().await,
+        result => result,
+    }
+}
+
+fn match_carried(cx: &Context, survey: &mut Survey, event: &Event) {
+    let Some(found) = entry_for(cx, event) else { return };
+    survey.horizon = Some(Horizon { event: event.id.clone(), time: found.time });
+
+    if let Some(target) = event.redacts().filter(|_| event.kind == "m.room.redaction") {
+        if let Some((seq, mapping)) = cx.mapping_of(target) {
+            cx.retire(seq, mapping.sender == event.sender);
+        }
+    } else if let Some(mapping) = found.mapping {
+        cx.add_mapping(found.seq, with_event(survey, mapping, event));
+    }
+    cx.mark_seen(&event.id);
+}
+
+async fn match_sent(cx: &Context, survey: &Survey, event: &Event) -> Result {
+    let mark = &event.content()[MARK];
+    let seq = number_in(&mark["seq"]);
+    if number_in(&mark["epoch"]) != cx.link.epoch || seq < cx.record().next {
+        return Ok(());
+    }
+
+    let entry = if survey.is_room_gone { None } else { cx.entry(seq).await? };
+    let mapping = match entry {
+        Some(entry) if shows(cx, event, &entry) => {
+            Mapping { reaction: reaction_in(cx, event), ..mapping_for(&entry) }
+        }
+        None if !sending::has_mark(cx, event) => return Ok(()),
+        None if survey.is_room_gone || seq < survey.next_entry => mapping_without_entry(cx, event),
+        _ => {
+            // A restore of the cluster has lost its entry. Such an event stays in Matrix.
+            cx.mark_seen(&event.id);
+            return Ok(());
+        }
+    };
+    adopt(cx, seq, number_in(&mark["file"]) as usize, with_event(survey, mapping, event));
+    Ok(())
+}
+
+/// A redaction removes the mark, and leaves the entry's time.
+async fn match_redacted(cx: &Context, survey: &Survey, event: &Event) -> Result {
+    let query =
+        json!({"since_time": event.time().saturating_mul(NANOSECONDS_PER_MS), "limit": SIMULTANEOUS_MAX});
+    let page = unless_denied(cx.history(None, query).await)?.unwrap_or_default();
+
+    for entry in page.messages.iter().filter(|it| it.seq >= cx.record().next && shows(cx, event, it)) {
+        let file = cx.mapping(entry.seq).map_or(0, |it| it.further.len() + 1);
+        // A redacted event of the bot may have been a notice.
+        if event.sender != cx.names.bot() && (file == 0 || file < media::files_of(entry).len()) {
+            adopt(cx, entry.seq, file, with_event(survey, mapping_for(entry), event));
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// A restore of the cluster uses sequence numbers again, but not times.
+fn shows(cx: &Context, event: &Event, entry: &Entry) -> bool {
+    let is_by_author = cx.names.ghost(&entry.author).is_some_and(|it| it == event.sender);
+    matches!(entry.kind, MESSAGE | EDIT | REACTION)
+        && !entry.is_withdrawal()
+        && sending::event_type(entry.kind) == event.kind
+        && entry.time / NANOSECONDS_PER_MS == event.time()
+        && (is_by_author || entry.erased || event.sender == cx.names.bot())
+}
+
+fn reaction_in(cx: &Context, event: &Event) -> u64 {
+    let emoji = event.content()["m.relates_to"]["key"].as_str();
+    cx.names.name_of(&event.sender).zip(emoji).map_or(0, |(user, emoji)| reaction_of(&user, emoji))
+}
+
+fn mapping_without_entry(cx: &Context, event: &Event) -> Mapping {
+    let kind = match event.relation() {
+        Some(("m.annotation", _)) => REACTION,
+        Some(("m.replace", _)) => EDIT,
+        _ => MESSAGE,
+    };
+    let parent = event.relation().and_then(|it| cx.mapping_of(it.1)).map_or(0, |it| it.0);
+    Mapping { kind, parent, reaction: reaction_in(cx, event), ..Mapping::default() }
+}
+
+fn with_event(survey: &Survey, mapping: Mapping, event: &Event) -> Mapping {
+    Mapping {
+        event: event.id.clone(),
+        room: survey.room,
+        sender: event.sender.clone(),
+        thread: event.relation().filter(|it| it.0 == "m.thread").map(|it| it.1.into()),
+        is_redacted: event.redacted_by().is_some(),
+        ..mapping
+    }
+}
+
+/// Records the event of an entry's file with this index. A second event for the same file remains a stray.
+fn adopt(cx: &Context, seq: u64, file: usize, mapping: Mapping) {
+    let event = mapping.event.clone();
+    let is_new = if file == 0 {
+        cx.add_mapping(seq, mapping)
+    } else {
+        // The events of earlier files may have been refused or redacted.
+        cx.add_mapping(seq, Mapping { event: String::new(), ..mapping });
+        for known in 0..file - 1 {
+            cx.add_further(seq, known, "");
+        }
+        cx.add_further(seq, file - 1, &event)
+    };
+
+    if is_new {
+        cx.mark_seen(&event);
+        cx.update(|it| it.recovery.last_sent = it.recovery.last_sent.max(seq));
+    }
+}

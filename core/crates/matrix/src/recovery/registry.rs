@@ -1,0 +1,322 @@
+//! The list of links in the bot's account data, from which a database regains the links that it lacks.
+//!
+//! Invariant: a link takes no step until the homeserver lists it as it is. Links are numbered in order and only move
+//! forward, so either copy of the list may be the older one.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::Recovery;
+use crate::failure::{Code, Failure, Result, unless_refused};
+use crate::links::create::links_made;
+use crate::links::{self, Context, Ending, Link, Record, ReplacedRoom};
+use crate::matrix::Request;
+use crate::scheduler::{NEVER, Task};
+use crate::shared::{Port, Shared};
+use crate::store::{Table, ordered};
+
+/// What neither side's log tells about a link.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Listing {
+    room: String,
+    epoch: u64,
+    is_private: bool,
+    is_created: bool,
+    address: String,
+    matrix_rooms: Vec<String>,
+    tag: String,
+    after_entry: u64,
+    since_event: u64,
+    first_token: Option<String>,
+    cluster: String,
+    ending: Option<Ending>,
+}
+
+impl Listing {
+    fn of(record: &Record) -> Self {
+        Self {
+            room: record.room.clone(),
+            epoch: record.epoch,
+            is_private: record.is_private,
+            is_created: record.is_created,
+            address: record.address.clone(),
+            matrix_rooms: record.matrix_rooms.clone(),
+            tag: record.tag.clone(),
+            after_entry: record.after_entry,
+            since_event: record.since_event,
+            first_token: record.recovery.first_token.clone(),
+            cluster: record.cluster.clone(),
+            ending: record.ending,
+        }
+    }
+
+    fn into_record(self) -> Record {
+        Record {
+            room: self.room,
+            epoch: self.epoch,
+            is_private: self.is_private,
+            is_created: self.is_created,
+            address: self.address,
+            matrix_rooms: self.matrix_rooms,
+            tag: self.tag,
+            after_entry: self.after_entry,
+            since_event: self.since_event,
+            next: 1,
+            cluster: self.cluster,
+            ending: self.ending,
+            recovery: Recovery {
+                first_token: self.first_token,
+                is_database_behind: true,
+                ..Recovery::default()
+            },
+            ..Record::default()
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct List {
+    /// The tenant and the names, as the host has stored them.
+    owner: Value,
+    /// The tag in keys.
+    tag: u32,
+    /// It rises with each write, and the database has it first.
+    revision: u64,
+    /// A random number of the process that has written it.
+    writer: u64,
+    links_made: u64,
+    links: BTreeMap<u64, Listing>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Registry {
+    /// The database has all links of the homeserver's list.
+    pub(crate) is_merged: bool,
+    /// The list that this process has last written.
+    written: Option<List>,
+    failure: Option<Failure>,
+    /// An earlier release has made links, which it has not listed.
+    has_unlisted_links: bool,
+}
+
+fn revision(shared: &Shared) -> u64 {
+    shared.tables.table("bridge").get("revision").unwrap_or(0)
+}
+
+fn endings(shared: &Shared) -> Table<'_, Ending> {
+    shared.tables.table("endings")
+}
+
+/// Keeps why a link ends, because a restored homeserver may have the link again.
+pub(crate) fn note_ending(shared: &Shared, link: &Link) {
+    endings(shared).put(&ordered(link.id), &link.record().ending.expect("it is ending"));
+    shared.wake(Task::Registry);
+}
+
+/// Until the list has been read, `unlink` may meet a room's earlier link in place of its present one.
+pub(crate) fn note_unlink(shared: &Shared, room: &str) {
+    if !shared.registry.borrow().is_merged && shared.links.borrow().values().any(|it| it.room == room) {
+        shared.tables.table("unlinks").put(room, &true);
+    }
+}
+
+fn apply_early_unlinks(shared: &Shared) {
+    let unlinks = shared.tables.table::<bool>("unlinks");
+    while let Some((room, _)) = unlinks.first() {
+        if let Some(link) = shared.link_of(&room) {
+            links::remove::begin(shared, &link, false);
+        }
+        unlinks.delete(&room);
+    }
+}
+
+/// Why the bridge is not ready although the homeserver answers.
+pub(crate) fn check(shared: &Shared) -> Result {
+    let registry = shared.registry.borrow();
+    if registry.has_unlisted_links && links_made(shared) == 0 {
+        let cause = "this bridge has made links, but its database is new: bring the data folder back, or link a room to start over";
+        return Err(Code::DatabaseForeign.failure(cause));
+    }
+    registry.failure.clone().filter(|_| registry.written.is_none()).map_or(Ok(()), Err)
+}
+
+/// Whether the homeserver lists the link as it is. If not, its tasks are woken after the next attempt.
+pub(super) fn lists(cx: &Context) -> Result<bool> {
+    is_written(cx, Some(&cx.link))
+}
+
+fn is_written(shared: &Shared, link: Option<&Link>) -> Result<bool> {
+    let registry = shared.registry.borrow();
+    let link = link.filter(|it| shared.links.borrow().contains_key(&it.id));
+    let has_link =
+        |list: &List| link.is_none_or(|it| list.links.get(&it.id) == Some(&Listing::of(&it.record())));
+    if registry.written.as_ref().is_some_and(has_link) {
+        return Ok(true);
+    }
+    shared.wake(Task::Registry);
+    registry.failure.clone().map_or(Ok(false), Err)
+}
+
+/// For `link`: waits until the database has the listed links, and the list has `link`.
+pub(crate) async fn wait(port: &Port, link: Option<&Link>) -> Result {
+    while !is_written(port, link)? {
+        port.wait(NEVER).await;
+    }
+    Ok(())
+}
+
+pub(crate) async fn maintain(port: Port) {
+    let writer = port.random();
+    let mut failures = 0_u32;
+    loop {
+        let result = synchronize(&port, writer).await;
+        port.registry.borrow_mut().failure = result.clone().err();
+        if result != Ok(false) {
+            port.wake(Task::Control);
+            port.links.borrow().keys().for_each(|id| port.scheduler.borrow_mut().wake_link(*id));
+        }
+
+        let Err(failure) = result else {
+            failures = 0;
+            port.wait(port.now() + port.timing.probe).await;
+            continue;
+        };
+        if failure.is(Code::DatabaseInUse) {
+            port.registry.borrow_mut().written = None;
+            port.restarts.borrow_mut().extend(port.links.borrow().keys());
+            return core::future::pending().await;
+        }
+        failures = failures.saturating_add(1);
+        port.back_off(failures, &failure).await;
+    }
+}
+
+/// Returns whether it has written the list.
+async fn synchronize(port: &Port, writer: u64) -> Result<bool> {
+    let note: Value = match port.request(Request::GetNote).await {
+        Err(failure) if failure.errcode == "M_NOT_FOUND" => Value::Null,
+        note => note?,
+    };
+    let found: Option<List> = note["list"].as_str().and_then(|it| serde_json::from_str(it).ok());
+    port.registry.borrow_mut().has_unlisted_links = found.is_none() && !note.is_null();
+
+    let written = port.registry.borrow().written.clone();
+    if let Some(found) = found.as_ref().filter(|it| Some(*it) != written.as_ref()) {
+        if written.as_ref().is_some_and(|it| found.writer != writer && found.revision >= it.revision) {
+            let cause = "another bridge has started with this registration: stop one, and restart the other";
+            return Err(Code::DatabaseInUse.failure(cause));
+        }
+        merge(port, found)?;
+    }
+
+    port.registry.borrow_mut().is_merged = true;
+    apply_early_unlinks(port);
+
+    let mut list = List {
+        owner: owner(port),
+        tag: port.tag.get(),
+        revision: revision(port),
+        writer,
+        links_made: links_made(port),
+        links: port.links.borrow().iter().map(|(id, link)| (*id, Listing::of(&link.record()))).collect(),
+    };
+    let is_kept = found == written || note["is_too_long"] == true || list.links_made == 0;
+    if is_kept && written.as_ref() == Some(&list) {
+        return Ok(false);
+    }
+
+    if list.links_made > 0 {
+        list.revision += 1;
+        port.tables.table("bridge").put("revision", &list.revision);
+        write(port, &list).await?;
+    }
+    if written.is_none() && port.links.borrow().values().any(|it| it.record().recovery.is_database_behind) {
+        // A bridge with the newer database may still be running. It stops when it next reads the list.
+        port.sleep(port.timing.probe + port.timing.probe / 5).await;
+    }
+    port.registry.borrow_mut().written = Some(list);
+    Ok(true)
+}
+
+async fn write(port: &Port, list: &List) -> Result {
+    // As text, because Matrix's JSON has no 64-bit numbers.
+    let text = serde_json::to_string(list).expect("it is plain data");
+    let content = json!({"has_linked": true, "list": text});
+    match port.execute(Request::SetNote { content }).await {
+        Err(failure) if failure.errcode == "M_TOO_LARGE" => {
+            // An outdated list could bring back a link that has ended.
+            let content = json!({"has_linked": true, "is_too_long": true});
+            unless_refused(port.execute(Request::SetNote { content }).await).map(drop)
+        }
+        result => result,
+    }
+}
+
+fn owner(shared: &Shared) -> Value {
+    shared.tables.table("bridge").get("owner").unwrap_or_default()
+}
+
+/// Takes from the homeserver's list all that the database lacks.
+fn merge(port: &Port, list: &List) -> Result {
+    let made = links_made(port);
+    let is_foreign = list.owner != owner(port) || (made > 0 && list.tag != port.tag.get());
+    if is_foreign && list.links.is_empty() {
+        return Ok(());
+    }
+    if is_foreign {
+        return Err(Code::DatabaseForeign.failure(format_args!(
+            "the homeserver lists the links of another database, made with {}: use these settings and an empty data folder, or another prefix",
+            list.owner
+        )));
+    }
+
+    let is_behind = list.revision > revision(port);
+    port.tag.set(list.tag);
+    port.tables.table("bridge").put("tag", &list.tag);
+    port.tables.table("bridge").put("links", &made.max(list.links_made));
+    port.tables.table("bridge").put("revision", &revision(port).max(list.revision));
+
+    let known = port.links.borrow().clone();
+    for link in known.values().filter(|it| is_behind && it.id <= list.links_made) {
+        let record = catch_up(port, link.record().clone(), list.links.get(&link.id));
+        replace(port, link.id, record);
+    }
+    for (id, listing) in list.links.iter().filter(|it| !known.contains_key(it.0)) {
+        let mut record = listing.clone().into_record();
+        if *id <= made {
+            // The link has ended, and a restored homeserver may have undone that.
+            let is_reused = known.values().any(|it| record.matrix_rooms.contains(&it.matrix_room()));
+            record.ending = record.ending.or(endings(port).get(&ordered(*id)));
+            if is_reused || matches!(record.ending, None | Some(Ending::Left)) {
+                continue;
+            }
+        }
+        replace(port, *id, record);
+    }
+    Ok(())
+}
+
+/// A link without a listing has ended.
+fn catch_up(shared: &Shared, mut record: Record, listing: Option<&Listing>) -> Record {
+    let Some(listing) = listing else { return Record { ending: Some(Ending::Left), ..record } };
+    record.recovery.is_database_behind = true;
+    record.ending = listing.ending.or(record.ending);
+
+    for rooms in listing.matrix_rooms.windows(2).skip(record.matrix_rooms.len() - 1) {
+        let until = shared.unix() + shared.timing.hold;
+        record.replaced.push(ReplacedRoom { id: rooms[0].clone(), token: record.token.take(), until });
+        record.matrix_rooms.push(rooms[1].clone());
+        record.is_created = false;
+    }
+    record
+}
+
+fn replace(shared: &Shared, id: u64, record: Record) {
+    shared.index.borrow_mut().retain(|_, it| it.id != id);
+    links::add(shared, id, record).update(shared, |_| {});
+    shared.wake(Task::Changes);
+}

@@ -1,0 +1,96 @@
+//! The last pass of a recovery over the timeline. It finds the link's position there, and repeats lost redactions.
+//!
+//! Invariant: an event that may have been handled is not handled again, unless the room's log proves that it has no entry.
+
+use super::{Survey, anchors};
+use crate::failure::{Result, unless_refused};
+use crate::links::mappings::SEEN_FOR;
+use crate::links::{Context, Ending};
+use crate::matrix::Timeline;
+use crate::matrix::event::Event;
+use crate::matrix::state::TOMBSTONE_EVENT;
+use crate::outbound::sending;
+
+pub(super) async fn pass_page(cx: &Context, survey: &mut Survey, page: &Timeline) -> Result {
+    if !survey.has_backlog {
+        set_position(cx, survey);
+    }
+
+    let room = survey.matrix_room(cx);
+    for event in page.events.iter().flatten() {
+        if event.redacted_by().is_none() && is_redaction_due(cx, survey, event) {
+            unless_refused(cx.redact(&room, &event.id).await)?;
+        }
+    }
+
+    for event in page.events.iter().flatten() {
+        if cx.has_seen(&event.id) || is_outdated(cx, event) {
+            // It needs a row only if this page is read again.
+        } else if was_handled(cx, survey, event) {
+            cx.mark_seen(&event.id);
+        } else {
+            survey.has_backlog = true;
+        }
+        survey.horizon.take_if(|it| it.event == event.id);
+    }
+
+    // The link reads this page again. So it does with the last page, if no token follows it.
+    if survey.has_backlog || page.end.is_none() {
+        let outdated = page.events.iter().flatten().filter(|it| is_outdated(cx, it));
+        outdated.for_each(|it| cx.mark_seen(&it.id));
+    }
+    Ok(())
+}
+
+fn set_position(cx: &Context, survey: &Survey) {
+    let room = survey.matrix_room(cx);
+    let is_current = survey.room == cx.room_index();
+    cx.update(|record| {
+        if is_current {
+            record.token.clone_from(&survey.token);
+        } else if let Some(replaced) = record.replaced.iter_mut().find(|it| it.id == room) {
+            replaced.token.clone_from(&survey.token);
+        }
+    });
+}
+
+fn is_redaction_due(cx: &Context, survey: &Survey, event: &Event) -> bool {
+    let mapping = cx.mapping_of(&event.id).map(|it| it.1);
+    let record = cx.record();
+
+    // The deletion has taken the keys with it, and it concerns every message in a created room.
+    let is_deleted = survey.is_room_gone && record.ending != Some(Ending::Unlinked) && record.is_created;
+    if is_deleted && mapping.is_none() && is_content(event) && !cx.names.is_ours(&event.sender) {
+        return true;
+    }
+
+    let was_redacted = mapping.is_some_and(|it| it.is_redacted && it.event == event.id);
+    record.recovery.is_homeserver_behind && (was_redacted || anchors::was_redacted(cx, &event.id))
+}
+
+fn is_content(event: &Event) -> bool {
+    event.state_key().is_none() && event.kind != "m.room.redaction"
+}
+
+/// Whether it is older than the link, or than the list of handled events.
+fn is_outdated(cx: &Context, event: &Event) -> bool {
+    event.time() < cx.record().since_event.max(cx.unix().saturating_sub(SEEN_FOR))
+}
+
+fn was_handled(cx: &Context, survey: &Survey, event: &Event) -> bool {
+    if cx.names.is_ours(&event.sender) {
+        return !sending::has_mark(cx, event) || cx.mapping_of(&event.id).is_some();
+    }
+    if !cx.record().recovery.is_database_behind || event.kind == TOMBSTONE_EVENT {
+        return false;
+    }
+    if is_content(event) && event.time() <= survey.expired_until {
+        return true;
+    }
+
+    let Some(horizon) = &survey.horizon else { return false };
+    // Federation inserts events into the past, and a relation waits for its target.
+    let may_be_waiting =
+        event.state_key().is_none() && event.time().saturating_add(cx.timing.hold) > horizon.time;
+    !may_be_waiting
+}
