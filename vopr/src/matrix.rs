@@ -35,6 +35,9 @@ impl Counted for Matrix {
         ("unlinked or deleted rooms", 5),
         ("upgraded rooms", 1),
         ("restores of the cluster", 1),
+        ("restores of the homeserver", 2),
+        ("older databases", 2),
+        ("lost databases", 1),
     ];
 }
 

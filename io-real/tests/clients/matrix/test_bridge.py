@@ -338,20 +338,6 @@ def test_a_departure_during_an_outage_does_not_undo_a_later_addition(site):
     wait_until("he has read it", lambda: site.ok("room_info", bob.id, room="outage")["read"] == seq)
 
 
-def test_a_bridge_without_its_database_is_not_ready(site):
-    linked(site, "volume")
-    data, aside = site.bridge.folder / "data", site.bridge.folder / "aside"
-    site.bridge.kill()
-    data.rename(aside)
-    site.bridge.spawn()
-    wait_until("it has noticed", lambda: "21018" in site.bridge.log.read_text())
-    assert not site.bridge.admin("/readyz") and "is mounted" in site.bridge.run("check", code=1)
-    site.bridge.kill()
-    shutil.rmtree(data)
-    aside.rename(data)
-    site.bridge.start()
-
-
 def test_bad_transactions_stop_nothing(site):
     (there, bob), token = linked(site, "bad"), (site.bridge.folder / "hs.token").read_text().strip()
     url = f"http://127.0.0.1:{site.bridge.port}/_matrix/app/v1/transactions/1"

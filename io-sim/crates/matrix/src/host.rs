@@ -31,6 +31,8 @@ struct Memory {
     /// The values before the uncommitted writes.
     undo: RefCell<Vec<(String, Option<String>)>>,
     text: RefCell<Option<String>>,
+    /// The records that were written during a rebuild, since the last turn.
+    rebuilding: RefCell<Vec<Value>>,
 }
 
 impl Store for Memory {
@@ -41,6 +43,9 @@ impl Store for Memory {
     fn put(&self, key: &str, value: &str) {
         if key.contains(SECRET) || value.contains(SECRET) {
             self.text.replace(Some(format!("{key} = {value}")));
+        }
+        if value.contains(r#""is_database_behind":true"#) {
+            self.rebuilding.borrow_mut().push(serde_json::from_str(value).expect("it is JSON"));
         }
         self.undo.borrow_mut().push((key.into(), self.rows.borrow_mut().insert(key.into(), value.into())));
     }
@@ -174,6 +179,7 @@ impl Host {
         let mut outputs = Vec::from_iter(std::iter::from_fn(|| bridge.poll(now)));
         assert_eq!(bridge.damaged_row(), None);
         ledger.stored_text = ledger.stored_text.take().or(self.store.text.take());
+        self.store.rebuilding.take().iter().for_each(|it| ledger.writes.note_rebuild(&it["room"]));
         let crashes = self.is_doomed && !outputs.is_empty() && ledger.chance(30);
         if crashes && ledger.chance(40) {
             return self.crash(cluster, ledger);

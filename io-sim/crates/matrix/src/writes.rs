@@ -35,6 +35,8 @@ pub(crate) struct Writes {
     pub(crate) first_at_fork: [u64; 3],
     /// By room, the first entry when the bridge first read it after the last fork.
     pub(crate) first_after_fork: [Option<u64>; 3],
+    /// By room, the first entry when a rebuild of the database has last found that entries had expired.
+    pub(crate) first_at_rebuild: [Option<u64>; 3],
     first: [u64; 3],
     /// By the number of forks and the key.
     all: BTreeMap<(usize, String), Write>,
@@ -57,6 +59,12 @@ impl Writes {
         self.forked_at.push(now);
         self.first_at_fork = self.first;
         self.first_after_fork = [None; 3];
+    }
+
+    /// The bridge is rebuilding this room's link.
+    pub(crate) fn note_rebuild(&mut self, room: &Value) {
+        let room = ROOMS.iter().position(|it| room == *it).expect("there is no other room");
+        self.first_at_rebuild[room] = self.gaps[room].last().map(|it| it.end);
     }
 
     /// Takes any command, with its reply or with null.

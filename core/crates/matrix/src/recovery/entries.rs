@@ -43,6 +43,11 @@ pub(super) fn entry_for(cx: &Context, event: &Event) -> Option<FoundEntry> {
     table(cx).get(&row_key(&event.sender, Key::event_of(&event.id)))
 }
 
+/// Leaves an entry to the task that reads the room, because the database has given its event up.
+pub(super) fn disregard(cx: &Context, event: &Event) {
+    table(cx).delete(&row_key(&event.sender, Key::event_of(&event.id)));
+}
+
 pub(super) fn mapping_for(entry: &Entry) -> Mapping {
     let body = entry.body();
     let emoji = body["emoji"].as_str().filter(|_| entry.kind == REACTION);
@@ -86,7 +91,7 @@ async fn read_entries(cx: &Context, survey: &mut Survey) -> Result<bool> {
     let from = survey.next_entry.max(cx.record().next);
     let page = match cx.entries_from(from).await {
         Err(failure) if failure.kind() == Some(ErrorCode::PositionGone) => {
-            let oldest = cx.entry(failure.seq).await?;
+            let oldest = cx.history(None, json!({"since_time": 1, "limit": 1})).await?.messages.pop();
             survey.expired_until = oldest.map_or(cx.unix(), |it| it.time / NANOSECONDS_PER_MS);
             survey.next_entry = failure.seq;
             return Ok(true);

@@ -1,17 +1,19 @@
 //! The rebuilding of mappings: a ghost's event names its entry in its mark, and a Matrix user's event is named by a key.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use serde_json::json;
+use tigerchat_protocol::errors::ErrorCode;
 
-use super::entries::{NANOSECONDS_PER_MS, entry_for, mapping_for};
+use super::entries::{NANOSECONDS_PER_MS, disregard, entry_for, mapping_for};
 use super::{Horizon, Survey};
 use crate::chat::{EDIT, Entry, MESSAGE, REACTION, number_in, unless_denied};
 use crate::failure::Result;
 use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
 use crate::matrix::event::Event;
-use crate::matrix::{MESSAGE_EVENT, REACTION_EVENT};
+use crate::matrix::{MESSAGE_EVENT, REACTION_EVENT, Timeline};
 use crate::media;
 use crate::outbound::sending::{self, MARK};
 
@@ -35,7 +37,16 @@ pub(super) fn is_unaccounted(cx: &Context, event: &Event) -> bool {
     sending::has_mark(cx, event) && position >= first_unsent && !is_given_up
 }
 
-pub(super) async fn match_with_entry(cx: &Context, survey: &mut Survey, event: &Event) -> Result {
+pub(super) async fn match_page(cx: &Context, survey: &mut Survey, page: &Timeline) -> Result {
+    let mut entries = Vec::new();
+    for event in page.events.iter().flatten() {
+        match_event(cx, survey, event, &mut entries).await?;
+    }
+    Ok(())
+}
+
+/// `entries` is the page of history that was read last.
+async fn match_event(cx: &Context, survey: &mut Survey, event: &Event, entries: &mut Vec<Entry>) -> Result {
     if !cx.names.is_ours(&event.sender) {
         match_carried(cx, survey, event);
         return Ok(());
@@ -47,7 +58,7 @@ pub(super) async fn match_with_entry(cx: &Context, survey: &mut Survey, event: &
     }
 
     let result = match event.redacted_by() {
-        None => match_sent(cx, survey, event).await,
+        None => match_sent(cx, survey, event, entries).await,
         Some(moderator) if !cx.names.is_ours(moderator) && !survey.is_room_gone => {
             match_redacted(cx, survey, event).await
         }
@@ -67,23 +78,35 @@ fn match_carried(cx: &Context, survey: &mut Survey, event: &Event) {
         if let Some((seq, mapping)) = cx.mapping_of(target) {
             cx.retire(seq, mapping.sender == event.sender);
         }
+    } else if cx.has_seen(&event.id) && event.redacted_by().is_some() {
+        disregard(cx, event);
     } else if let Some(mapping) = found.mapping {
-        cx.add_mapping(found.seq, with_event(survey, mapping, event));
+        restore_mapping(cx, found.seq, with_event(survey, mapping, event));
     }
     cx.mark_seen(&event.id);
 }
 
-async fn match_sent(cx: &Context, survey: &Survey, event: &Event) -> Result {
+async fn match_sent(cx: &Context, survey: &Survey, event: &Event, entries: &mut Vec<Entry>) -> Result {
     let mark = &event.content()[MARK];
     let seq = number_in(&mark["seq"]);
     if number_in(&mark["epoch"]) != cx.link.epoch || seq < cx.record().next {
         return Ok(());
     }
 
-    let entry = if survey.is_room_gone { None } else { cx.entry(seq).await? };
-    let mapping = match entry {
-        Some(entry) if shows(cx, event, &entry) => {
-            Mapping { reaction: reaction_in(cx, event), ..mapping_for(&entry) }
+    if !survey.is_room_gone && entries.iter().all(|it| it.seq != seq) {
+        *entries = match cx.entries_from(seq).await {
+            Err(failure)
+                if matches!(failure.kind(), Some(ErrorCode::PositionGone | ErrorCode::PositionAhead)) =>
+            {
+                Vec::new()
+            }
+            page => page?.messages,
+        };
+    }
+
+    let mapping = match entries.iter().find(|it| it.seq == seq) {
+        Some(entry) if shows(cx, event, entry) => {
+            Mapping { reaction: reaction_in(cx, event), ..mapping_for(entry) }
         }
         None if !sending::has_mark(cx, event) => return Ok(()),
         None if survey.is_room_gone || seq < survey.next_entry => mapping_without_entry(cx, event),
@@ -150,14 +173,22 @@ fn with_event(survey: &Survey, mapping: Mapping, event: &Event) -> Mapping {
     }
 }
 
+/// It does not count as carried again.
+fn restore_mapping(cx: &Context, seq: u64, mapping: Mapping) -> bool {
+    let carried = cx.totals.borrow().carried;
+    let is_new = cx.add_mapping(seq, mapping);
+    cx.totals.borrow_mut().carried = carried;
+    is_new
+}
+
 /// Records the event of an entry's file with this index. A second event for the same file remains a stray.
 fn adopt(cx: &Context, seq: u64, file: usize, mapping: Mapping) {
     let event = mapping.event.clone();
     let is_new = if file == 0 {
-        cx.add_mapping(seq, mapping)
+        restore_mapping(cx, seq, mapping)
     } else {
         // The events of earlier files may have been refused or redacted.
-        cx.add_mapping(seq, Mapping { event: String::new(), ..mapping });
+        restore_mapping(cx, seq, Mapping { event: String::new(), ..mapping });
         for known in 0..file - 1 {
             cx.add_further(seq, known, "");
         }

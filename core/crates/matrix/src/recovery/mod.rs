@@ -156,9 +156,7 @@ async fn advance(cx: &Context, survey: &mut Survey) -> Result {
         }
         Stage::Matching => {
             let page = read_page(cx, survey).await?;
-            for event in page.events.iter().flatten() {
-                events::match_with_entry(cx, survey, event).await?;
-            }
+            events::match_page(cx, survey, &page).await?;
             if !survey.turn_page(cx, page) {
                 survey.begin(cx, Stage::Resumption);
             }

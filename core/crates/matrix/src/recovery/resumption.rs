@@ -24,17 +24,17 @@ pub(super) async fn pass_page(cx: &Context, survey: &mut Survey, page: &Timeline
     }
 
     for event in page.events.iter().flatten() {
-        if cx.has_seen(&event.id) || is_outdated(cx, event) {
-            // It needs a row only if this page is read again.
-        } else if was_handled(cx, survey, event) {
-            cx.mark_seen(&event.id);
-        } else {
-            survey.has_backlog = true;
+        if !cx.has_seen(&event.id) && !is_outdated(cx, event) {
+            if was_handled(cx, survey, event) {
+                cx.mark_seen(&event.id);
+            } else {
+                survey.has_backlog = true;
+            }
         }
         survey.horizon.take_if(|it| it.event == event.id);
     }
 
-    // The link reads this page again. So it does with the last page, if no token follows it.
+    // An outdated event needs a row only if the link reads its page again.
     if survey.has_backlog || page.end.is_none() {
         let outdated = page.events.iter().flatten().filter(|it| is_outdated(cx, it));
         outdated.for_each(|it| cx.mark_seen(&it.id));

@@ -35,7 +35,7 @@ pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
         {
             compared += 1;
             end.excuse(check_message(end, event, message), || {
-                end.loss(at).or_else(|| lost_relation(end, event))
+                end.loss(at).or_else(|| end.lost_event(at)).or_else(|| lost_relation(end, event))
             })?;
         }
     }

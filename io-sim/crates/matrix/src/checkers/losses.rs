@@ -4,7 +4,7 @@ use io_sim::application::number;
 use serde_json::Value;
 
 use super::{End, Verdict, draft_of_event};
-use crate::homeserver::rooms::Event;
+use crate::homeserver::rooms::{EPOCH_MS, Event};
 use crate::writes::Write;
 
 impl End<'_> {
@@ -30,7 +30,7 @@ impl End<'_> {
     }
 
     /// Whether a restore of the homeserver has lost a draft's event.
-    fn lost_event(&self, at: usize) -> Option<&'static str> {
+    pub(super) fn lost_event(&self, at: usize) -> Option<&'static str> {
         self.run
             .homeserver
             .lost
@@ -39,10 +39,21 @@ impl End<'_> {
             .then_some("matrix-event-lost")
     }
 
+    /// Whether a Matrix user's draft is older than all entries that a rebuild could read.
+    fn expiry_at_rebuild(&self, at: usize) -> Option<&'static str> {
+        let draft = &self.run.ledger.drafts[at];
+        let event = self.copies[at].events.first().filter(|it| draft.is_from_matrix && it.is_visible())?;
+        let first = self.run.ledger.writes.first_at_rebuild[draft.room]?;
+        let (_, oldest) = self.run.backend.logs[draft.room].range(first..).next()?;
+
+        let written = event.time.unwrap_or(EPOCH_MS + event.stored_at);
+        (written <= number(&oldest["time"]) / 1_000_000).then_some("matrix-expired-at-rebuild")
+    }
+
     /// Why a draft may never have crossed. A change of its link excuses only those that were still on their way.
     pub(super) fn loss_on_the_way(&self, at: usize) -> Option<&'static str> {
         let loss = if self.is_overtaken(at) { self.loss_in_fork(at) } else { self.loss(at) };
-        loss.or_else(|| self.gap(at)).or_else(|| self.lost_event(at))
+        loss.or_else(|| self.gap(at)).or_else(|| self.lost_event(at)).or_else(|| self.expiry_at_rebuild(at))
     }
 
     /// Whether the same link has carried a later draft in the same direction.
