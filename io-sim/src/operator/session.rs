@@ -45,6 +45,12 @@ impl OperatorSession {
             return Next::Send(RequestKind::Register, (0, 0));
         };
         let (session, executed) = (known.session, known.number);
+
+        // A primary that replays its log can show an earlier session, whose next outcome is that of an earlier command.
+        if self.asked.or(self.done).is_some_and(|(latest, _)| session < latest) {
+            return Next::Send(RequestKind::Register, (0, 0));
+        }
+
         let of_this =
             |one: Option<(u64, u64)>| one.filter(|(of, _)| *of == session).map(|(_, number)| number);
         let (asked, done) = (of_this(self.asked), of_this(self.done));
