@@ -94,7 +94,8 @@ test("two users with two devices each chat across a failover, a reload and a rem
   await message(bob, "in a failover").waitFor();
   await sendToAll(bob, "reloaded", all);
   const expected = ["early", "linked", "in a failover", "reloaded"].map((words) => `${SECRET} ${words}`);
-  assert.deepEqual([await texts(bob), await texts(all[3])], [expected, expected.with(0, "This message was sent before this device joined.")]);
+  await message(all[3], "early").waitFor();
+  for (const page of [bob, all[3]]) assert.deepEqual(await texts(page), expected);
 
   await own.rpc("ada", "member_remove", { room: "vault", user: "bob" });
   for (const page of [bob, all[3]]) await page.getByText("You are not a member of this room").waitFor();
