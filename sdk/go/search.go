@@ -33,9 +33,9 @@ const (
 	OldestFirst SearchOrder = "oldest"
 )
 
-// SearchQuery selects a page of messages. Only Query is required.
+// SearchQuery selects a page of messages. It needs Query or a filter.
 type SearchQuery struct {
-	// Query has words, "phrases" and prefixes*.
+	// Query has words, "phrases" and prefixes*. If it is empty, all messages that pass the filters match.
 	Query string   `json:"query"`
 	Rooms []string `json:"rooms,omitempty"`
 	// Users are the authors.
@@ -47,6 +47,10 @@ type SearchQuery struct {
 	Limit int `json:"limit,omitzero"`
 	// Cursor is that of the previous page of the same query.
 	Cursor string `json:"cursor,omitzero"`
+	// Exclude leaves out the messages with any of these words, "phrases" and prefixes*.
+	Exclude string `json:"exclude,omitzero"`
+	// HasAttachments selects only messages with files.
+	HasAttachments bool `json:"has_attachments,omitzero"`
 }
 
 // SearchPage is the result of [Client.Search]. The last page has no Cursor.

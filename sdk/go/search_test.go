@@ -37,8 +37,9 @@ func TestSearchWaitsForTheNextToken(t *testing.T) {
 	})
 	token := func(context.Context) (string, error) { return fmt.Sprint("t", tokens.Add(1)), nil }
 	client := e.connected(Config{Token: token, As: "zoë", HTTPClient: &http.Client{Transport: route}})
-	done := background(func() (SearchPage, error) { return client.Search(e.ctx, SearchQuery{Query: "cat", Order: NewestFirst}) })
-	equal(t, <-requests, `zo%C3%AB{"query":"cat","order":"newest","offsets":"utf-8"}`)
+	query := SearchQuery{Query: "cat", Order: NewestFirst, Exclude: "dog", HasAttachments: true}
+	done := background(func() (SearchPage, error) { return client.Search(e.ctx, query) })
+	equal(t, <-requests, `zo%C3%AB{"query":"cat","order":"newest","exclude":"dog","has_attachments":true,"offsets":"utf-8"}`)
 	e.socket.Close(closeTokenExpired, "")
 	e.login("ada", "c1")
 	page := must(done())

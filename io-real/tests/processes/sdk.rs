@@ -368,8 +368,8 @@ fn a_search_has_the_token_and_typed_hits() {
         String::from_utf8(request).unwrap()
     });
     block_on(async {
-        let page =
-            connect(&dev, "ada").await?.search(SearchQuery::new("cat").rooms(&["a"]).newest_first()).await?;
+        let query = SearchQuery::new("cat").exclude("dog").with_attachments().rooms(&["a"]).newest_first();
+        let page = connect(&dev, "ada").await?.search(query).await?;
         let (hit, found) = (&page.hits[0], page.hits[0].highlights[0]);
         assert_eq!(
             (hit.seq, &hit.text[found.start..found.end], page.cursor.as_deref()),
@@ -379,5 +379,6 @@ fn a_search_has_the_token_and_typed_hits() {
     });
     let request = received.join().unwrap();
     assert!(request.contains("Bearer demo:ada"));
-    assert!(request.ends_with(r#"{"offsets":"utf-8","order":"newest","query":"cat","rooms":["a"]}"#));
+    assert!(request.contains(r#"{"exclude":"dog","has_attachments":true,"#));
+    assert!(request.ends_with(r#""offsets":"utf-8","order":"newest","query":"cat","rooms":["a"]}"#));
 }

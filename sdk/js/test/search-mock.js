@@ -8,7 +8,7 @@ export async function startSearchMock() {
   const server = createServer(async (request, response) => {
     const body = await json(request);
     requests.push({ headers: request.headers, body });
-    const [{ query }, seq] = [body, body.cursor ?? "1"];
+    const [{ query = "any" }, seq] = [body, body.cursor ?? "1"];
     const hit = { room: "r", epoch: "1", seq, user: "bob", time: "1", body: query, text: `${query} ${seq}`, highlights: [{ start: 0, end: query.length }] };
     const error = query === "refused" && { error: { code: 10001, name: "malformed", temporary: false, message: "refused" } };
     response.writeHead(error ? 400 : 200, { "Content-Type": "application/json" }).end(JSON.stringify(error || { hits: [hit], cursor: body.cursor ? undefined : "2" }));

@@ -14,10 +14,10 @@ export interface SearchValue {
 const EMPTY: SearchValue = { status: "ready", hits: [], hasMore: false };
 const LOADING: SearchValue = { ...EMPTY, status: "loading" };
 
-/** The hits for a query, which may be a new object at each render. Another query cancels the last, and an empty one has no hits. */
-export function useSearch(query: Omit<SearchQuery, "cursor">): SearchValue & { loadMore: () => void } {
+/** The hits for a query, which may be a new object at each render. Another query cancels the last, and an empty one has no hits. Leave `query` out to use only filters. */
+export function useSearch(query: Partial<Omit<SearchQuery, "cursor">>): SearchValue & { loadMore: () => void } {
   const client = useClient();
-  const text = query.query.trim() && JSON.stringify(query);
+  const text = query.query?.trim() !== "" && JSON.stringify(query);
   const request = useMemo(() => client && text && { client, query: JSON.parse(text) as SearchQuery }, [client, text]);
   const [result, setResult] = useState<{ request: object; value: SearchValue; cursor?: string; wantsMore?: boolean }>();
   const current = result?.request === request ? result : undefined;

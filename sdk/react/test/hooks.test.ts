@@ -136,18 +136,18 @@ test("files are uploaded, cancelled, sent and shown, and their URL ends with the
 
 test("a search follows its query, and loads more", async (t) => {
   let loadMore!: () => void;
-  function Hits({ query }: { query: string }): string {
-    const found = useSearch({ query });
+  function Hits({ query }: { query?: string }): string {
+    const found = useSearch({ query, has_attachments: true });
     loadMore = found.loadMore;
     return [found.status, found.hits.map(({ text }) => text), found.hasMore].join("|");
   }
-  const app = (query: string) => h(StrictMode, null, h(ChatProvider, { url: dev.url, token: "demo:ada", socket: nodeSocket() }, h(Hits, { query })));
+  const app = (query?: string) => h(StrictMode, null, h(ChatProvider, { url: dev.url, token: "demo:ada", socket: nodeSocket() }, h(Hits, { query })));
   const { root, shows } = hydrate(app("cat"));
   t.after(() => root.unmount());
   await shows("ready|cat 1|true");
   loadMore();
   await shows("ready|cat 1,cat 2|false");
-  for (const [query, text] of [["refused", "failed||false"], [" ", "ready||false"], ["dog", "ready|dog 1|true"]] as const) {
+  for (const [query, text] of [["refused", "failed||false"], [" ", "ready||false"], [undefined, "ready|any 1|true"], ["dog", "ready|dog 1|true"]] as const) {
     root.render(app(query));
     await shows(text);
   }

@@ -43,11 +43,11 @@ pub struct Edges {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table")]
 pub struct Login {
-    key_file: Option<PathBuf>,
-    token_file: Option<PathBuf>,
-    token_lifetime: Option<String>,
+    pub key_file: Option<PathBuf>,
+    pub token_file: Option<PathBuf>,
+    pub token_lifetime: Option<String>,
     #[serde(default)]
-    claims: Map<String, Value>,
+    pub claims: Map<String, Value>,
 }
 
 impl Edges {

@@ -1,16 +1,18 @@
 //! The service's configuration file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use tigerchat_service::admin::Listen;
 use tigerchat_service::cluster::{Cluster, Edges, Login, Url};
 use tigerchat_service::logging::Log;
 use tigerchat_service::tls::ClientConfig;
 use tigerchat_service::{Code, Result, config, http};
+
+use crate::text::{Language, Rules};
 
 pub(crate) const FILE_NAME: &str = "search.toml";
 pub(crate) const ADMIN: &str = "127.0.0.1:7894";
@@ -28,7 +30,20 @@ pub(crate) struct File {
     #[serde(default)]
     log: Log,
     cluster: Edges,
-    tenants: BTreeMap<String, Login>,
+    tenants: BTreeMap<String, TenantTable>,
+}
+
+/// It repeats the fields of [`Login`], because the errors of a flattened table have no line.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table")]
+struct TenantTable {
+    key_file: Option<PathBuf>,
+    token_file: Option<PathBuf>,
+    token_lifetime: Option<String>,
+    #[serde(default)]
+    claims: Map<String, Value>,
+    fields: Option<Vec<String>>,
+    languages: Option<BTreeSet<Language>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -56,6 +71,8 @@ pub(crate) struct Config {
     pub(crate) urls: Vec<Url>,
     pub(crate) tls: ClientConfig,
     pub(crate) tenants: BTreeMap<String, Cluster>,
+    /// For each of `tenants`.
+    pub(crate) rules: BTreeMap<String, Rules>,
 }
 
 impl Config {
@@ -70,8 +87,15 @@ impl Config {
         if tenants.is_empty() {
             return Err(Code::ConfigKeyMissing.error("expected at least one table [tenants.NAME]"));
         }
-        let open = |(name, login)| {
+        let mut rules = BTreeMap::new();
+        let open = |(name, table)| {
             let name = config::tenant(Some(name)).map_err(|error| error.at("[tenants.NAME]"))?;
+            let TenantTable { key_file, token_file, token_lifetime, claims, fields, languages } = table;
+            let chosen =
+                Rules::new(fields, languages).map_err(|error| error.at(format_args!("tenants.{name}")))?;
+            rules.insert(name.clone(), chosen);
+
+            let login = Login { key_file, token_file, token_lifetime, claims };
             let claims = json!({"sub": "search", "tenant": name, "server": true, "cap": {"*": ["read"]}});
             let opened = Cluster::new(&cluster.clone().with(login), folder, claims);
             Ok((name.clone(), opened.map_err(|error| error.at(format_args!("tenants.{name}")))?))
@@ -87,7 +111,7 @@ impl Config {
             purge: purge(search.purge.as_deref().unwrap_or(PURGE))?,
             log,
         };
-        Ok(Self { fixed, urls, tls, tenants })
+        Ok(Self { fixed, urls, tls, tenants, rules })
     }
 }
 

@@ -22,7 +22,10 @@ pub(crate) async fn run(path: &Path) -> Result<()> {
     tracing::info!(version = env!("CARGO_PKG_VERSION"), %admin, %listen, "the search service has started");
     loop {
         stores.retain(|name| config.tenants.contains_key(name)).await;
-        let tenants = config.tenants.iter().map(|(name, it)| Tenant::new(name, it, stores.of(name)));
+        let tenants = config
+            .tenants
+            .iter()
+            .map(|(name, it)| Tenant::new(name, it, &config.rules[name], stores.of(name)));
         let tenants = Vec::from_iter(tenants);
         let (api, monitor) = (Api::new(&config, &tenants), Monitor(&tenants));
         let next = tokio::select! {

@@ -9,6 +9,7 @@ use crate::cluster::Link;
 use crate::follow::Follower;
 use crate::index::{Snapshot, Store};
 use crate::monitoring::Searches;
+use crate::text::Rules;
 
 #[derive(Debug)]
 pub(crate) struct Tenant<'a> {
@@ -20,8 +21,8 @@ pub(crate) struct Tenant<'a> {
 }
 
 impl<'a> Tenant<'a> {
-    pub(crate) fn new(name: &'a str, cluster: &'a Cluster, store: Store) -> Self {
-        let follower = Follower::new(name, Link::new(name, cluster), store);
+    pub(crate) fn new(name: &'a str, cluster: &'a Cluster, rules: &'a Rules, store: Store) -> Self {
+        let follower = Follower::new(name, Link::new(name, cluster), rules, store);
         Self { name, link: Link::new(name, cluster), follower, searches: Searches::default() }
     }
 

@@ -200,7 +200,7 @@ def test_a_development_cluster_serves_its_attachment(tmp_path: Path) -> None:
         assert transfer(grant["url"])[2] == b"picture"
 
 
-def test_the_search_index_continues_from_its_cursor(tmp_path: Path) -> None:
+def test_the_search_index_rebuilds_itself_with_stems(tmp_path: Path) -> None:
     recorded = unpack("dev", tmp_path)
     with Dev(tmp_path) as dev:
         search = Service(tmp_path / "search")
@@ -210,8 +210,8 @@ def test_the_search_index_continues_from_its_cursor(tmp_path: Path) -> None:
             search.wait()
             wait_until("the edit is found", lambda: search.texts("demo:bob", "cursor"))
             assert search.texts("demo:bob", "note") == ["note one", "note after the cursor"]
-            # A version with another format of the index may rebuild it.
-            assert search.metric("search_rebuilds_total") == 0
+            assert search.texts("demo:bob", "notes one") == ["note one"]
+            assert search.metric("search_rebuilds_total") == 1
 
 
 def test_the_rust_outbox_sends_what_is_left_once_and_in_order(tmp_path: Path) -> None:

@@ -44,6 +44,8 @@ class Corpus:
             "two words": lambda: {"query": self.text(2)},
             "phrase": lambda: {"query": f'"{self.text(2)}"'},
             "prefix": lambda: {"query": self.text(1)[:3] + "*"},
+            "word without another": lambda: {"query": self.text(1), "exclude": self.text(1)},
+            "author": lambda: {"users": [f"user-{self.random.randrange(USERS)}"]},
             "word in a room": lambda: {"query": self.text(1), "rooms": [f"room-{self.random.randrange(OPEN_ROOMS)}"]},
         }
 

@@ -102,6 +102,49 @@ def test_a_user_with_several_pages_of_rooms_finds_all(site):
     assert [it["room"] for it in site.service.hits(site.token("max"), "everywhere", 100, order="oldest")] == rooms
 
 
+def test_whatever_a_user_types_is_a_query(site):
+    pasted = "会議は明日です" * 70
+    site.ok("room_open", room="typed")
+    site.say("ada", "typed", pasted)
+    site.settle("typed")
+
+    token = site.token("ada")
+    assert site.service.texts(token, pasted) == [pasted]
+    assert site.service.texts(token, "") == []
+    for query in ['"', "@", ' "*" ', "long " * 999, "x* " * 99]:
+        assert site.service.texts(token, query, rooms=["typed"]) == []
+
+
+def test_a_filter_needs_no_word_and_finds_only_what_the_user_can_read(site):
+    file = {"attachments": [{"id": "01", "name": "cat.png"}]}
+    bodies = [{"text": "first"}, {"attachments": [{"title": "a card"}]}, file]
+    for room, members in [("filter.shared", ["fay", "gil"]), ("filter.own", ["fay"])]:
+        site.ok("room_create", room=room, members=members)
+        for body in bodies:
+            site.ok("publish", "fay", room=room, body=body)
+    site.settle("filter.shared", "filter.own")
+
+    def found(query=None, **filters):
+        return [it["body"] for it in site.service.hits(site.token("gil"), query, limit=2, **filters)]
+
+    assert found(users=["fay"]) == found(" ", users=["fay"]) == bodies[::-1]
+    assert found(has_attachments=True) == [file]
+    assert found(rooms=["filter.shared"], exclude="mark*", order="oldest") == bodies
+    assert found(rooms=["filter.own"]) == []
+    assert found(since_time=0).count(file) == 1
+
+
+def test_each_excluded_word_or_phrase_leaves_a_message_out(site):
+    texts = ["deploy staging", "deploy dry run", "deployed, run dry"]
+    site.ok("room_open", room="excluded")
+    for text in texts:
+        site.say("ada", "excluded", text)
+    site.settle("excluded")
+
+    assert site.service.texts(site.token("ada"), "deploy", exclude='staging "dry run"') == texts[2:]
+    assert site.service.texts(site.token("ada"), "deploy -staging") == texts[:1]
+
+
 def test_a_bad_request_gets_a_numbered_error_and_is_not_logged(site):
     token, good = site.token("ada"), {"query": "unlogged"}
     for arguments, status, code, member in [
@@ -114,8 +157,7 @@ def test_a_bad_request_gets_a_numbered_error_and_is_not_logged(site):
         ((token, b'{"query":' + b"[" * 9999), 400, 10001, None),
         ((token, ["unlogged"]), 400, 10001, None),
         ((token, {}), 400, 10001, "query"),
-        ((token, {"query": ' "*" '}), 400, 10001, "query"),
-        ((token, {"query": "unlogged " * 999}), 400, 10001, "query"),
+        ((token, {"exclude": "unlogged"}), 400, 10001, "query"),
         ((token, good | {"rooms": ["a"] * 101}), 400, 10001, "rooms"),
         ((token, good | {"cursor": "unlogged"}), 400, 10001, "cursor"),
         ((token, good | {"since_time": 2, "until_time": 2}), 400, 14007, None),

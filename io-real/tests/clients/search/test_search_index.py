@@ -109,6 +109,26 @@ def test_a_restart_resumes_and_another_cluster_rebuilds(tmp_path, dev):
         assert service.metric("search_messages") == 1 and "14008" in service.log.read_text()
 
 
+def test_other_fields_and_languages_apply_to_old_messages(tmp_path, dev):
+    service, port = Service(tmp_path / "search"), dev().port
+    service.init("--dev", f"--edge=http://127.0.0.1:{port}")
+    for body in [{"content": "note"}, {"text": "x", "cards": [{"title": "a note"}]}, {"text": "notes"}]:
+        assert post(port, "demo:ada", {"body": body}, path="/v1/rooms/general/messages")[0] == 201
+
+    with service.spawn():
+        service.wait()
+        wait_until("the default field is found", lambda: service.texts("demo:bob", "note") == ["notes"])
+        wait_until("the others are reported", lambda: "no text to search" in service.log.read_text())
+
+        settings = 'fields = ["content", "text", "cards.*.title"]\nlanguages = []\n'
+        service.edit("[tenants.default]\n", "[tenants.default]\n" + settings)
+        service.reload()
+        wait_until("the index is rebuilt", lambda: service.texts("demo:bob", "note") == ["note", "x\na note"])
+
+    service.edit("languages = []", 'languages = ["latin"]')
+    assert "turkish" in command("check", "--config", service.config, code=1)
+
+
 def manual():
     return (ROOT / "docs/operating/search.md").read_text()
 

@@ -11,8 +11,12 @@ const ATTEMPTS_MAX = 3;
 const RENEWAL_ATTEMPTS_MAX = 8;
 
 export interface SearchQuery {
-  /** Words, "phrases" and prefixes*. */
+  /** Words, "phrases" and prefixes*. Without it, all messages that pass the filters match. */
   query: string;
+  /** Leaves out the messages with any of these words, "phrases" and prefixes*. */
+  exclude?: string;
+  /** Only messages with files. */
+  has_attachments?: boolean;
   rooms?: readonly string[];
   /** The authors. */
   users?: readonly string[];
@@ -48,7 +52,7 @@ export interface SearchPage {
 }
 
 /** One page of the messages that match and that the user may read. It fails with `unsupported` if the server has no search service. */
-export async function search(client: Client, query: SearchQuery, { signal }: { signal?: AbortSignal } = {}): Promise<SearchPage> {
+export async function search(client: Client, query: Partial<SearchQuery>, { signal }: { signal?: AbortSignal } = {}): Promise<SearchPage> {
   if (!("state" in (client as object))) throw new ClientError("invalid_argument", "search needs a client from `connect`: a backend calls POST /v1/search");
   const body = JSON.stringify({ ...query, offsets: "utf-16" });
   for (let attempt = 1; ; attempt++) {

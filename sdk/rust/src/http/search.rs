@@ -19,9 +19,19 @@ const RENEWAL_ATTEMPTS_MAX: u32 = 8;
 pub struct SearchQuery(Params);
 
 impl SearchQuery {
-    /// Words, `"phrases"` and `prefixes*`.
+    /// Words, `"phrases"` and `prefixes*`. If `query` is empty, all messages that pass the filters match.
     pub fn new(query: &str) -> Self {
         Self(Params::default().with("query", query).with("offsets", "utf-8"))
+    }
+
+    /// Leaves out the messages with any of these words, `"phrases"` and `prefixes*`.
+    pub fn exclude(self, words: &str) -> Self {
+        Self(self.0.with("exclude", words))
+    }
+
+    /// Only messages with files.
+    pub fn with_attachments(self) -> Self {
+        Self(self.0.with("has_attachments", &true))
     }
 
     /// Only in these rooms.

@@ -1,5 +1,7 @@
 //! The body of a search, and its cursor.
 
+use std::collections::BTreeSet;
+
 use data_encoding::BASE64URL_NOPAD;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -12,7 +14,7 @@ use crate::text::Query;
 const LIMIT: u64 = 20;
 const LIMIT_MAX: u64 = 100;
 const NAMES_MAX: usize = 100;
-const MEMBERS: &str = "query, rooms, users, since_time, until_time, order, limit, cursor, offsets and as";
+const MEMBERS: &str = "query, exclude, rooms, users, has_attachments, since_time, until_time, order, limit, cursor, offsets and as";
 /// In the year 2554. Its nanoseconds still fit in 64 bits, and a later value probably is in a smaller unit.
 const TIME_MAX_MS: u64 = u64::MAX / 1_000_000;
 
@@ -42,20 +44,31 @@ impl Request {
             Kind::Malformed.because(format_args!("expected {expected}: see {place}"))
         });
         let mut members = Members(members?);
-        let query: String =
-            members.take("query", "a string")?.ok_or_else(|| Refusal::member("query", "given"))?;
-        let query =
-            Query::parse(&query).map_err(|it| Refusal::member("query", format_args!("a text with {it}")))?;
+        let query: Option<String> = members.take("query", "a string")?;
+        let exclude = Query::parse(&members.take::<String>("exclude", "a string")?.unwrap_or_default());
         let order = members.take("order", "`relevance`, `newest` or `oldest`")?.unwrap_or_default();
         let after = members.take::<String>("cursor", "a string")?.filter(|it| !it.is_empty());
         let after = after.map(|it| parse_cursor(&it, order)).transpose()?;
-        let times = members.time("since_time")?.unwrap_or(0)..members.time("until_time")?.unwrap_or(u64::MAX);
+
+        let since = members.time("since_time")?;
+        let until = members.time("until_time")?;
+        let has_time = since.is_some() || until.is_some();
+        let times = since.unwrap_or(0)..until.unwrap_or(u64::MAX);
         if times.is_empty() {
             return Err(Kind::RangeEmpty.because("since_time is not before until_time"));
         }
-        let rooms = members.names("rooms")?.into_iter().collect();
+
+        let rooms = BTreeSet::from_iter(members.names("rooms")?);
+        let authors = members.names("users")?;
+        let needs_attachments = members.take("has_attachments", "true or false")?.unwrap_or(false);
+        let has_filter = needs_attachments || has_time || !rooms.is_empty() || !authors.is_empty();
+        let query = match query {
+            None if !has_filter => return Err(Refusal::member("query", "given, unless there is a filter")),
+            query => query.filter(|it| !(has_filter && it.trim().is_empty())).map(|it| Query::parse(&it)),
+        };
+
         let this = Self {
-            scan: Scan { query, rooms, authors: members.names("users")?, times, order, after },
+            scan: Scan { query, exclude, needs_attachments, rooms, authors, times, order, after },
             limit: members.number("limit")?.filter(|it| *it > 0).unwrap_or(LIMIT).min(LIMIT_MAX) as usize,
             offsets: members.take("offsets", "`utf-8` or `utf-16`")?.unwrap_or_default(),
             acting: members.take("as", "a string")?,
@@ -126,6 +139,8 @@ mod tests {
     fn a_wrong_member_is_named() {
         for (name, value) in [
             ("rooms", r#""a""#),
+            ("exclude", "1"),
+            ("has_attachments", "1"),
             ("users", "[1]"),
             ("since_time", "1795444688185000000"),
             ("until_time", "1.5"),

@@ -16,9 +16,9 @@ use super::access::Access;
 use super::refusal::{Kind, Refusal};
 use super::request::{Offsets, Request, cursor};
 use crate::cluster::{Entry, Identity, Read, Room};
-use crate::index::Place;
+use crate::index::{Place, Scan};
 use crate::tenant::Tenant;
-use crate::text::{self, Query};
+use crate::text::Rules;
 
 const HIGHLIGHTS_MAX: usize = 100;
 /// Those beyond the page replace stale ones without another scan.
@@ -53,6 +53,7 @@ pub(super) async fn page(
 ) -> Result<String, Refusal> {
     let snapshot =
         tenant.snapshot().ok_or_else(|| Kind::SearchUnavailable.because("the index is being built"))?;
+    let rules = snapshot.rules.clone();
     let Request { mut scan, limit, offsets, .. } = request;
     let (mut access, mut hits) =
         (Access::of(&tenant.link, caller, scan.rooms.clone()).await?, Vec::<(Place, Hit)>::new());
@@ -88,7 +89,7 @@ pub(super) async fn page(
             let reads = try_join_all(reads).await?;
             for (place, read) in batch.into_iter().zip(reads) {
                 match read {
-                    Read::Found(entry) => match hit(&place.room, entry, &scan.query, offsets) {
+                    Read::Found(entry) => match hit(&place.room, entry, &scan, &rules, offsets) {
                         Some(hit) => hits.push((place, hit)),
                         None => misses += 1,
                     },
@@ -106,10 +107,11 @@ pub(super) async fn page(
     Ok(serde_json::to_string(&Page { hits, cursor }).expect("it is plain data") + "\n")
 }
 
-fn hit(room: &Room, entry: Entry, query: &Query, offsets: Offsets) -> Option<Hit> {
+fn hit(room: &Room, entry: Entry, scan: &Scan, rules: &Rules, offsets: Offsets) -> Option<Hit> {
     let body = entry.body?;
-    let text = text::of_body(body.get());
-    let mut highlights = query.find(&text)?;
+    let content = rules.content(body.get());
+    let mut highlights = scan.highlights(&content, rules)?;
+    let text = content.text;
     highlights.truncate(HIGHLIGHTS_MAX);
     if offsets == Offsets::Utf16 {
         to_utf16(&text, &mut highlights);

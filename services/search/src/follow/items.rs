@@ -12,7 +12,7 @@ use tigerchat_service::{Error, Result};
 
 use crate::cluster::{EDIT, ERASURE, Entry, Link, MESSAGE, Read, Room, decimal};
 use crate::index::{Change, Message};
-use crate::text;
+use crate::text::Rules;
 
 #[derive(Deserialize)]
 pub(super) struct Item {
@@ -42,7 +42,12 @@ struct Erasure {
 /// cluster is asked.
 pub(super) type Rooms = BTreeMap<Room, Option<bool>>;
 
-pub(super) async fn changes(link: &Link<'_>, rooms: &mut Rooms, items: Vec<Item>) -> Result<Vec<Change>> {
+pub(super) async fn changes(
+    link: &Link<'_>,
+    rules: &Rules,
+    rooms: &mut Rooms,
+    items: Vec<Item>,
+) -> Result<Vec<Change>> {
     let room_of = |it: &mut Item| Room { name: std::mem::take(&mut it.room), epoch: it.epoch };
     let items = Vec::from_iter(items.into_iter().map(|mut it| (room_of(&mut it), it)));
     let unknown = items.iter().filter(|(room, it)| it.event.is_some() && !rooms.contains_key(room));
@@ -57,7 +62,7 @@ pub(super) async fn changes(link: &Link<'_>, rooms: &mut Rooms, items: Vec<Item>
     for (room, item) in items {
         match (item.event, item.trimmed, rooms.get(&room).copied().flatten()) {
             (Some(entry), _, Some(is_open)) => match (entry.kind, &entry.body) {
-                (MESSAGE, _) => changes.extend(addition(room, entry, is_open)),
+                (MESSAGE, _) => changes.extend(addition(rules, room, entry, is_open)),
                 (EDIT, Some(_)) => edited.extend(parent(&entry).map(|seq| (room, seq, is_open))),
                 (ERASURE, Some(body)) => {
                     let target = serde_json::from_str::<Erasure>(body.get());
@@ -86,7 +91,7 @@ pub(super) async fn changes(link: &Link<'_>, rooms: &mut Rooms, items: Vec<Item>
     for ((room, seq, is_open), message) in edited.into_iter().zip(messages) {
         changes.push(Change::Remove(room.clone(), seq));
         if let Read::Found(entry) = message {
-            changes.extend(addition(room, entry, is_open));
+            changes.extend(addition(rules, room, entry, is_open));
         }
     }
     Ok(changes)
@@ -96,8 +101,9 @@ fn parent(entry: &Entry) -> Option<u64> {
     entry.parent.as_ref()?.parse().ok()
 }
 
-fn addition(room: Room, entry: Entry, is_open: bool) -> Option<Change> {
+/// A message without text is indexed too, because a filter finds it.
+fn addition(rules: &Rules, room: Room, entry: Entry, is_open: bool) -> Option<Change> {
     let Entry { seq, time, author, body, .. } = entry;
-    let text = text::of_body(body?.get());
-    (!text.is_empty()).then_some(Change::Add(room, Message { seq, time, author, text, is_open }))
+    let content = rules.content(body?.get());
+    Some(Change::Add(room, Message { seq, time, author, content, is_open }))
 }

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use self::items::{Item, Rooms};
 use crate::cluster::{Identity, Link};
 use crate::index::{Change, Progress, Snapshot, Store};
+use crate::text::Rules;
 
 /// The shortest time between two commits. Changes gather in the cluster meanwhile.
 const COMMIT_PAUSE: Duration = Duration::from_millis(200);
@@ -42,6 +43,7 @@ struct Page {
 pub(crate) struct Follower<'a> {
     tenant: &'a str,
     link: Link<'a>,
+    rules: &'a Rules,
     store: Store,
     snapshot: RefCell<Option<Arc<Snapshot>>>,
     failure: RefCell<Option<Error>>,
@@ -49,20 +51,23 @@ pub(crate) struct Follower<'a> {
     committed: Cell<Instant>,
     /// Changes wait for a commit.
     is_dirty: Cell<bool>,
+    has_warned_of_missing_text: Cell<bool>,
     pub(crate) rebuilds: Counter,
 }
 
 impl<'a> Follower<'a> {
-    pub(crate) fn new(tenant: &'a str, link: Link<'a>, store: Store) -> Self {
+    pub(crate) fn new(tenant: &'a str, link: Link<'a>, rules: &'a Rules, store: Store) -> Self {
         Self {
             tenant,
             link,
+            rules,
             store,
             snapshot: RefCell::default(),
             failure: RefCell::default(),
             behind_since: Cell::new(Some(Instant::now())),
             committed: Cell::new(Instant::now()),
             is_dirty: Cell::new(false),
+            has_warned_of_missing_text: Cell::new(false),
             rebuilds: Counter::default(),
         }
     }
@@ -131,6 +136,9 @@ impl<'a> Follower<'a> {
                 if progress.reader.is_some() { "the token has other rooms" } else { "there is no index" };
             return self.rebuild(rooms, progress, reader, cause).await;
         }
+        if progress.rules != *self.rules {
+            return self.rebuild(rooms, progress, reader, "the fields or languages have changed").await;
+        }
         let wait =
             if self.behind_since.get().is_some() { Duration::ZERO } else { self.store.commit_interval() };
         let members =
@@ -144,7 +152,8 @@ impl<'a> Follower<'a> {
             }
             result => result?,
         };
-        let changes = items::changes(&self.link, rooms, page.items).await?;
+        let changes = items::changes(&self.link, self.rules, rooms, page.items).await?;
+        self.warn_of_missing_text(&changes);
         let is_at_end = !page.more && !page.partial;
         let is_finished = is_at_end && !progress.is_complete;
         self.is_dirty.set(self.is_dirty.get() || !changes.is_empty() || is_finished);
@@ -152,7 +161,12 @@ impl<'a> Follower<'a> {
         self.apply(
             changes,
             progress,
-            Progress { reader: Some(reader), cursor: Some(page.cursor), is_complete },
+            Progress {
+                reader: Some(reader),
+                rules: self.rules.clone(),
+                cursor: Some(page.cursor),
+                is_complete,
+            },
         )
         .await?;
         if self.is_dirty.get() && (!page.more || self.committed.get().elapsed() > COMMIT_BATCH) {
@@ -176,13 +190,26 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
+    fn warn_of_missing_text(&self, changes: &[Change]) {
+        let lacks_text =
+            |it: &Change| matches!(it, Change::Add(_, message) if message.content.text.is_empty());
+        if changes.iter().any(lacks_text) && !self.has_warned_of_missing_text.replace(true) {
+            let advice = "if their text is in other fields, list those in the tenant's setting `fields`";
+            tracing::warn!(tenant = self.tenant, "some messages have no text to search: {advice}");
+        }
+    }
+
     async fn rebuild(&self, rooms: &mut Rooms, from: Progress, reader: Identity, cause: &str) -> Result<()> {
         tracing::info!(tenant = self.tenant, cause, "building the index");
         self.rebuilds.inc();
         self.fall_behind();
         *rooms = Rooms::default();
-        self.apply(vec![Change::RemoveAll], from, Progress { reader: Some(reader), ..Progress::default() })
-            .await?;
+        self.apply(
+            vec![Change::RemoveAll],
+            from,
+            Progress { reader: Some(reader), rules: self.rules.clone(), ..Progress::default() },
+        )
+        .await?;
         self.commit().await
     }
 

@@ -1,5 +1,6 @@
 //! A tenant's index: the terms, room, position, author and time of each message, and no stored text.
 
+mod clauses;
 mod order;
 mod purge;
 mod scan;
@@ -21,7 +22,7 @@ pub(crate) use self::writer::{Change, Message, Progress, Writer};
 use crate::cluster::Room;
 
 /// The version of the schema and of the rules for terms. An index of another version is rebuilt.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 const TOKENIZER: &str = "terms";
 
 const TEXT: Field = Field::from_field_id(0);
@@ -30,6 +31,8 @@ const SEQ: Field = Field::from_field_id(2);
 const AUTHOR: Field = Field::from_field_id(3);
 const TIME: Field = Field::from_field_id(4);
 const IS_OPEN: Field = Field::from_field_id(5);
+const FORMS: Field = Field::from_field_id(6);
+const HAS_ATTACHMENTS: Field = Field::from_field_id(7);
 
 fn schema() -> Schema {
     let terms = TextFieldIndexing::default().set_tokenizer(TOKENIZER);
@@ -42,8 +45,10 @@ fn schema() -> Schema {
         schema.add_text_field("author", STRING),
         schema.add_u64_field("time", FAST),
         schema.add_bool_field("is_open", FAST),
+        schema.add_text_field("forms", STRING),
+        schema.add_bool_field("has_attachments", INDEXED),
     ];
-    assert_eq!(fields, [TEXT, ROOM, SEQ, AUTHOR, TIME, IS_OPEN]);
+    assert_eq!(fields, [TEXT, ROOM, SEQ, AUTHOR, TIME, IS_OPEN, FORMS, HAS_ATTACHMENTS]);
     schema.build()
 }
 

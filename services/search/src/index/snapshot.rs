@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use tantivy::{Result, Searcher, SegmentReader, TantivyError};
 
-use super::parse_room_term;
+use super::{Progress, parse_room_term};
 use crate::cluster::Room;
+use crate::text::Rules;
 
 #[derive(Debug)]
 pub(crate) struct Snapshot {
@@ -13,17 +14,18 @@ pub(crate) struct Snapshot {
     /// For each segment, its rooms by their numbers in its column.
     rooms: Vec<Arc<[Room]>>,
     pub(crate) is_complete: bool,
+    pub(crate) rules: Rules,
 }
 
 impl Snapshot {
-    pub(super) fn new(searcher: Searcher, is_complete: bool, previous: Option<&Self>) -> Result<Self> {
+    pub(super) fn new(searcher: Searcher, progress: &Progress, previous: Option<&Self>) -> Result<Self> {
         let rooms = |segment: &SegmentReader| {
             let known =
                 previous.and_then(|it| it.segments().find(|it| it.0.segment_id() == segment.segment_id()));
             known.map_or_else(|| read_rooms(segment), |it| Ok(it.1.clone()))
         };
         let rooms = searcher.segment_readers().iter().map(rooms).collect::<Result<_>>()?;
-        Ok(Self { searcher, rooms, is_complete })
+        Ok(Self { searcher, rooms, is_complete: progress.is_complete, rules: progress.rules.clone() })
     }
 
     pub(super) fn segments(&self) -> impl Iterator<Item = (&SegmentReader, &Arc<[Room]>)> {

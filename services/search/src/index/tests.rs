@@ -3,7 +3,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::*;
-use crate::text::Query;
+use crate::text::tests::CASES;
+use crate::text::{Content, Query, Rules, Text};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -12,12 +13,13 @@ fn room(name: &str, epoch: u64) -> Room {
 }
 
 fn add(name: &str, seq: u64, text: &str) -> Change {
-    let message = Message { seq, time: seq / 2, author: "ada".into(), text: text.into(), is_open: false };
+    let content = Content { text: text.into(), has_attachments: false };
+    let message = Message { seq, time: seq / 2, author: "ada".into(), content, is_open: false };
     Change::Add(room(name, 1), message)
 }
 
 fn at(cursor: &str) -> Progress {
-    Progress { reader: None, cursor: Some(cursor.into()), is_complete: true }
+    Progress { reader: None, rules: Rules::default(), cursor: Some(cursor.into()), is_complete: true }
 }
 
 fn commit(writer: &mut Writer, changes: Vec<Change>) -> std::sync::Arc<Snapshot> {
@@ -31,9 +33,8 @@ fn open(folder: &Path) -> Writer {
 
 /// All pages of two, without the room `hidden`.
 fn find(snapshot: &Snapshot, query: &str, order: Order) -> Vec<Place> {
-    let query = Query::parse(query).unwrap();
-    let (mut scan, mut all) =
-        (Scan { query, rooms: [].into(), authors: vec![], times: 0..u64::MAX, order, after: None }, vec![]);
+    let mut scan = Scan { query: Some(Query::parse(query)), times: 0..u64::MAX, order, ..Scan::default() };
+    let mut all = Vec::new();
     loop {
         let page =
             snapshot.scan(&scan, 2, |room, _| if room.name == "hidden" { u64::MAX } else { 0 }).unwrap();
@@ -59,7 +60,9 @@ fn the_index_finds_what_the_query_finds_in_the_text() {
         [20, 10, 19].map(|count| commit(&mut writer, changes.by_ref().take(count).collect()));
     for query in ["red", "fox red", "\"fox red\"", "red* 🐯", "東京", "\"京 東\"", "\"fox fox\"", "f* r*"]
     {
-        let matches = (1..).zip(&texts).filter(|it| Query::parse(query).unwrap().find(it.1).is_some());
+        let matches = (1..)
+            .zip(&texts)
+            .filter(|it| Query::parse(query).find(&Text::new(it.1, &Rules::default())).is_some());
         let mut expected = Vec::from_iter(matches.map(|it| it.0));
         assert!(!expected.is_empty(), "{query}");
         assert_eq!(seqs(&snapshot, query, Order::Oldest), expected, "{query}");
@@ -69,6 +72,36 @@ fn the_index_finds_what_the_query_finds_in_the_text() {
         expected.reverse();
         assert_eq!(seqs(&snapshot, query, Order::Newest), expected, "{query}");
     }
+}
+
+#[test]
+fn the_index_and_the_check_of_a_hit_agree_in_every_language() {
+    let cases = CASES.concat();
+    let texts = Vec::from_iter(cases.iter().map(|[_, text, _]| Text::new(text, &Rules::default())));
+    let folder = tempfile::tempdir().unwrap();
+    let changes = (1..).zip(&cases).map(|(seq, [_, text, _])| add("a", seq, text));
+    let snapshot = commit(&mut open(folder.path()), changes.collect());
+
+    let everything = Scan { times: 0..u64::MAX, order: Order::Oldest, ..Scan::default() };
+    let found =
+        |scan| Vec::from_iter(snapshot.scan(&scan, cases.len(), |_, _| 0).unwrap().iter().map(|it| it.seq));
+    for [typed, ..] in &cases {
+        let query = Query::parse(typed);
+        let with = Vec::from_iter((1..).zip(&texts).filter(|it| query.find(it.1).is_some()).map(|it| it.0));
+        let without =
+            Vec::from_iter((1..).zip(&texts).filter(|it| !query.has_clause_in(it.1)).map(|it| it.0));
+
+        assert_eq!(found(Scan { query: Some(query.clone()), ..everything.clone() }), with, "{typed}");
+        assert_eq!(found(Scan { exclude: query, ..everything.clone() }), without, "{typed}");
+    }
+}
+
+#[test]
+fn the_typed_form_of_a_word_ranks_first() {
+    let folder = tempfile::tempdir().unwrap();
+    let changes = vec![add("a", 1, "install the new driver"), add("a", 2, "drivers")];
+    let snapshot = commit(&mut open(folder.path()), changes);
+    assert_eq!(seqs(&snapshot, "driver", Order::Relevance), [1, 2]);
 }
 
 #[test]

@@ -16,9 +16,12 @@ use tantivy::schema::IndexRecordOption;
 use tantivy::{Index, IndexReader, IndexWriter, ReloadPolicy, Result, TantivyDocument, Term};
 
 use super::purge::PurgePolicy;
-use super::{AUTHOR, FORMAT, IS_OPEN, ROOM, SEQ, Snapshot, TEXT, TIME, TOKENIZER, room_term, schema};
+use super::{
+    AUTHOR, FORMAT, FORMS, HAS_ATTACHMENTS, IS_OPEN, ROOM, SEQ, Snapshot, TEXT, TIME, TOKENIZER, room_term,
+    schema,
+};
 use crate::cluster::{Identity, Room};
-use crate::text::Terms;
+use crate::text::{Content, Rules, Terms, Text};
 
 const BUFFER_BYTES: usize = 64 << 20;
 
@@ -27,7 +30,7 @@ pub(crate) struct Message {
     pub(crate) seq: u64,
     pub(crate) time: u64,
     pub(crate) author: String,
-    pub(crate) text: String,
+    pub(crate) content: Content,
     /// Its room admits users who are no members.
     pub(crate) is_open: bool,
 }
@@ -46,6 +49,7 @@ pub(crate) enum Change {
 pub(crate) struct Progress {
     /// The reader of the stream, whose tenant and rights decide what it has.
     pub(crate) reader: Option<Identity>,
+    pub(crate) rules: Rules,
     pub(crate) cursor: Option<String>,
     /// It has reached the end of the stream at least once.
     pub(crate) is_complete: bool,
@@ -106,7 +110,9 @@ impl Writer {
     pub(crate) fn apply(&mut self, changes: Vec<Change>, progress: Progress) -> Result<()> {
         for change in changes {
             match change {
-                Change::Add(room, message) => self.writer.add_document(document(&room, &message)),
+                Change::Add(room, message) => {
+                    self.writer.add_document(document(&room, &message, &progress.rules))
+                }
                 Change::Remove(room, seq) => self.remove(&room, exactly(Term::from_field_u64(SEQ, seq))),
                 Change::RemoveBefore(room, first) => {
                     let first = Bound::Excluded(Term::from_field_u64(SEQ, first));
@@ -129,8 +135,7 @@ impl Writer {
         commit.set_payload(&serde_json::to_string(&(FORMAT, &self.progress))?);
         commit.commit()?;
         self.reader.reload()?;
-        let snapshot =
-            Snapshot::new(self.reader.searcher(), self.progress.is_complete, self.snapshot.as_deref())?;
+        let snapshot = Snapshot::new(self.reader.searcher(), &self.progress, self.snapshot.as_deref())?;
         Ok(self.snapshot.insert(Arc::new(snapshot)).clone())
     }
 
@@ -158,9 +163,13 @@ fn load(folder: &Path) -> Option<(Index, Progress)> {
     (format == FORMAT && index.schema() == schema() && is_intact()?).then_some((index, progress))
 }
 
-fn document(room: &Room, message: &Message) -> TantivyDocument {
+fn document(room: &Room, message: &Message, rules: &Rules) -> TantivyDocument {
     let mut document = TantivyDocument::new();
-    document.add_text(TEXT, &message.text);
+    document.add_text(TEXT, &message.content.text);
+    for key in Text::new(&message.content.text, rules).into_keys_of_forms() {
+        document.add_text(FORMS, key);
+    }
+    document.add_bool(HAS_ATTACHMENTS, message.content.has_attachments);
     document.add_text(ROOM, room_term(room));
     document.add_u64(SEQ, message.seq);
     document.add_text(AUTHOR, &message.author);

@@ -1,71 +1,115 @@
 //! The query syntax, and where a query matches a text.
+//!
+//! Invariant: every string is a query. What exceeds a limit is left out.
 
 use std::ops::Range;
 
-use tantivy::tokenizer::Token;
+use super::forms::{self, Form, Occurrence};
+use super::terms::{Class, Term};
+use super::{Rules, Terms};
 
-use super::Terms;
-
-const BYTES_MAX: usize = 1024;
+/// It bounds the work for a caller whose token is not checked yet.
+const CHARS_MAX: usize = 4096;
 const TERMS_MAX: usize = 64;
-const PREFIXES_MAX: usize = 4;
+const PREFIXES_MAX: usize = 8;
 /// Keyboards replace the plain quotation mark with the others.
 const QUOTES: [char; 7] = ['"', '“', '”', '„', '«', '»', '＂'];
+const STARS: [char; 2] = ['*', '＊'];
+
+/// One key of a term or more, each with its distance from the first.
+type Keys = Vec<(usize, String)>;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Clause {
-    /// One term or more, each with its distance from the first.
-    Phrase(Vec<(usize, String)>),
-    Prefix(String),
+    /// A word in any of its forms. The spelling that was typed ranks first.
+    Word {
+        typed: String,
+        forms: Vec<Form>,
+    },
+    Phrase(Keys),
+    /// A phrase whose last key is the beginning of a term.
+    Prefix(Keys),
 }
 
-/// Clauses that must all match. There is at least one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The clauses of a query. There is none if it has no letter, digit or emoji.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Query(pub(crate) Vec<Clause>);
 
+/// A message's text, analyzed.
+pub(crate) struct Text {
+    terms: Vec<Term>,
+    forms: Vec<Occurrence>,
+}
+
+impl Text {
+    pub(crate) fn new(text: &str, rules: &Rules) -> Self {
+        let terms = Terms::of(text);
+        let languages = rules.languages.iter().copied().filter(|it| it.is_possible(text, &terms));
+        let forms = forms::of_message(text, &terms, &Vec::from_iter(languages));
+        Self { terms, forms }
+    }
+
+    pub(crate) fn into_keys_of_forms(self) -> impl Iterator<Item = String> {
+        self.forms.into_iter().map(|it| it.form.into_key())
+    }
+}
+
 impl Query {
-    /// The error says what was expected.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        if text.len() > BYTES_MAX {
-            return Err(format!("at most {BYTES_MAX} bytes"));
-        }
-        let (mut clauses, mut terms, mut prefixes) = (Vec::new(), 0, 0);
+    pub(crate) fn parse(text: &str) -> Self {
+        let text = String::from_iter(text.chars().take(CHARS_MAX));
+        let mut this = Self::default();
+        let mut terms_left = TERMS_MAX;
         for (at, part) in text.split(QUOTES).enumerate() {
             let is_quoted = at % 2 == 1;
-            for word in part.split_inclusive(|it: char| !is_quoted && (it.is_whitespace() || is_star(it))) {
-                let mut tokens = Terms::of(word);
-                terms += tokens.len();
-                let prefix = tokens.pop_if(|it| !is_quoted && word[it.offset_to..].starts_with(is_star));
-                prefixes += usize::from(prefix.is_some());
-                clauses.extend(prefix.map(|it| Clause::Prefix(it.text)));
-                if !tokens.is_empty() {
-                    clauses
-                        .push(Clause::Phrase(tokens.into_iter().map(|it| (it.position, it.text)).collect()));
+            for word in
+                part.split_inclusive(|it: char| !is_quoted && (it.is_whitespace() || STARS.contains(&it)))
+            {
+                let mut terms = Terms::of(word);
+                let is_cut = terms.len() > terms_left;
+                terms.truncate(terms_left);
+                terms_left -= terms.len();
+
+                match terms.last() {
+                    None => {}
+                    Some(_) if is_quoted || is_cut => this.0.push(Clause::Phrase(keys(&terms, is_quoted))),
+                    Some(last) if word[last.bytes.end..].starts_with(STARS) && !last.has_symbol() => {
+                        this.push_prefix(&terms);
+                    }
+                    Some(_) => this.0.push(Clause::unquoted(word, &terms)),
                 }
             }
         }
-        clauses.sort();
-        clauses.dedup();
-        match terms {
-            0 => Err("at least one letter, digit or emoji".into()),
-            _ if terms > TERMS_MAX => {
-                Err(format!("at most {TERMS_MAX} words, or characters of Chinese or Japanese"))
-            }
-            _ if prefixes > PREFIXES_MAX => Err(format!("at most {PREFIXES_MAX} words that end with *")),
-            _ => Ok(Self(clauses)),
+
+        this.0.sort();
+        this.0.dedup();
+        this
+    }
+
+    fn push_prefix(&mut self, terms: &[Term]) {
+        // A character begins few terms, but a word may begin too many to check the positions of each.
+        let start = match terms {
+            [.., before, last] if last.class.is_unspaced() && before.touches(last) => 0,
+            _ => terms.len() - 1,
+        };
+        if start > 0 {
+            self.0.push(Clause::Phrase(keys(&terms[..start], false)));
+        }
+        if self.0.iter().filter(|it| matches!(it, Clause::Prefix(_))).count() < PREFIXES_MAX {
+            self.0.push(Clause::Prefix(keys(&terms[start..], false)));
         }
     }
 
     /// The bytes that match, as ascending ranges that do not touch. `None` unless every clause matches.
-    pub(crate) fn find(&self, text: &str) -> Option<Vec<Range<usize>>> {
-        let (tokens, mut ranges) = (Terms::of(text), Vec::new());
+    pub(crate) fn find(&self, text: &Text) -> Option<Vec<Range<usize>>> {
+        let mut ranges = Vec::new();
         for clause in &self.0 {
-            let before = ranges.len();
-            ranges.extend((0..tokens.len()).filter_map(|at| clause.at_start_of(&tokens[at..])));
-            if ranges.len() == before {
+            let found = clause.find(text);
+            if found.is_empty() {
                 return None;
             }
+            ranges.extend(found);
         }
+
         ranges.sort_by_key(|it| it.start);
         ranges.dedup_by(|next, last| {
             let touches = next.start <= last.end;
@@ -76,69 +120,56 @@ impl Query {
         });
         Some(ranges)
     }
+
+    pub(crate) fn has_clause_in(&self, text: &Text) -> bool {
+        self.0.iter().any(|it| !it.find(text).is_empty())
+    }
 }
 
-fn is_star(character: char) -> bool {
-    matches!(character, '*' | '＊')
+fn keys(terms: &[Term], is_quoted: bool) -> Keys {
+    let key = |term: &Term| {
+        let exact = term.exact.as_ref().filter(|_| is_quoted || term.has_symbol());
+        (term.position - terms[0].position, exact.unwrap_or(&term.text).clone())
+    };
+    terms.iter().map(key).collect()
 }
 
 impl Clause {
-    fn at_start_of(&self, tokens: &[Token]) -> Option<Range<usize>> {
-        let first = tokens.first()?;
-        let last = match self {
-            Self::Prefix(start) => first.text.starts_with(start).then_some(first)?,
-            Self::Phrase(terms) => {
-                let tokens = tokens.get(..terms.len())?;
-                let found = tokens.iter().map(|it| (it.position - first.position, &it.text));
-                found.eq(terms.iter().map(|(distance, text)| (*distance, text))).then_some(tokens.last()?)?
+    fn unquoted(word: &str, terms: &[Term]) -> Self {
+        if let Some(typed) = forms::contraction(word, terms) {
+            return Self::Word { forms: vec![Form::literal(typed.clone())], typed };
+        }
+        match terms {
+            [term] if matches!(term.class, Class::Word | Class::Hangul) && !term.has_symbol() => {
+                Self::Word { typed: term.text.clone(), forms: forms::of_query(word, term) }
             }
+            _ => Self::Phrase(keys(terms, false)),
+        }
+    }
+
+    fn find(&self, text: &Text) -> Vec<Range<usize>> {
+        let keys = match self {
+            Self::Word { forms, .. } => {
+                let found = text.forms.iter().filter(|it| forms.iter().any(|form| form.matches(&it.form)));
+                return found.map(|it| it.bytes.clone()).collect();
+            }
+            Self::Phrase(keys) | Self::Prefix(keys) => keys,
         };
-        Some(first.offset_from..last.offset_to)
-    }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn found(query: &str, text: &str) -> Option<String> {
-        let ranges = Query::parse(query).unwrap().find(text)?;
-        Some(Vec::from_iter(ranges.into_iter().map(|it| &text[it])).join("|"))
-    }
-
-    #[test]
-    fn words_phrases_and_prefixes_match_where_they_should() {
-        for (query, text, expected) in [
-            ("fox RED", "A red fox, a Red hen", Some("red|fox|Red")),
-            ("fox cat", "A red fox", None),
-            ("\"red fox\" fox", "red, fox; fox red", Some("red, fox|fox")),
-            ("“fox red”", "A red fox", None),
-            ("a \"red fox", "a red hen fox", None),
-            ("re* -fox", "Résumé of a fox", Some("Résumé|fox")),
-            ("\"re*\"", "red", None),
-            ("re.*", "red", None),
-            ("e-mail", "mail e, E-Mail", Some("E-Mail")),
-            ("x.pn*", "x.png", Some("x|png")),
-            ("東京", "東。京と東京都", Some("東京")),
-            ("京都　東", "東京都", Some("東京都")),
-            ("ガイド", "ｶﾞｲﾄﾞです", Some("ｶﾞｲﾄﾞ")),
-            ("한국*", "한국어를", Some("한국어를")),
-            ("a AND b:(c", "a b c", None),
-        ] {
-            assert_eq!(found(query, text).as_deref(), expected, "{query}");
-        }
-    }
-
-    #[test]
-    fn a_query_beyond_a_limit_is_refused_with_that_limit() {
-        for (query, limit) in [
-            ("a".repeat(1025), "1024 bytes"),
-            ("a ".repeat(65), "64 words"),
-            ("a* ".repeat(5), "4 words"),
-            ("\"\" * ?".into(), "one letter"),
-        ] {
-            assert!(Query::parse(&query).unwrap_err().contains(limit));
-        }
-        assert!(Query::parse(&("a* ".repeat(4) + &"b ".repeat(60))).is_ok());
+        let last = keys.len() - 1;
+        let is_match = |terms: &&[Term]| {
+            terms.iter().zip(keys).enumerate().all(|(at, (term, (distance, key)))| {
+                let has_key = match self {
+                    Self::Prefix(_) if at == last => term.text.starts_with(key),
+                    _ => term.text == *key || term.exact.as_ref() == Some(key),
+                };
+                has_key && term.position - terms[0].position == *distance
+            })
+        };
+        text.terms
+            .windows(keys.len())
+            .filter(is_match)
+            .map(|it| it[0].bytes.start..it[last].bytes.end)
+            .collect()
     }
 }
