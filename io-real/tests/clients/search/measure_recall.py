@@ -13,8 +13,8 @@ import treebanks
 from searches import Searched, post
 
 BATCH = 100
-# The rules for words were chosen with the first group in view, so the second is the fairer test.
-RANKS = {"1-40": slice(40), "41-120": slice(40, 120)}
+# The rules for words were chosen with the first two groups in view, so the last is the fairer test.
+RANKS = {"1-40": slice(40), "41-120": slice(40, 120), "121-200": slice(120, 200)}
 
 
 def measure(site: Searched, path: Path) -> None:

@@ -16,6 +16,8 @@ const COMPOUND_TAIL_MIN: usize = 5;
 const COMPOUND_TAIL_MAX: usize = 16;
 /// The Turkish stemmer also shortens words without a suffix, so a query does not use its shortest stems.
 const TURKISH_QUERY_STEM_MIN: usize = 4;
+/// Frequent words that only look like a noun with a suffix.
+const TURKISH_STOP_WORDS: [&str; 7] = ["icin", "ile", "ise", "ona", "once", "onu", "onun"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -97,6 +99,7 @@ impl Language {
                 plain.strip_prefix('ה').filter(|it| it.chars().count() > 2).unwrap_or(plain).into()
             }
             Self::Russian => snowball(Algorithm::Russian, &spelled(word.source)),
+            Self::Turkish if TURKISH_STOP_WORDS.contains(&plain.as_str()) => plain.clone(),
             Self::Turkish => {
                 // Suffixes follow the harmony of vowels, in which `ı` and `i` differ.
                 let lowercase = spelled(&word.source.replace('I', "ı").replace('İ', "i"));

@@ -36,6 +36,7 @@ const FORMS: &[Case] = &[
     ["kitap", "kitabı KİTAPLARIMIZDAN", "kitabı|KİTAPLARIMIZDAN"],
     ["toplanti", "toplantısındaki", "toplantısındaki"],
     ["bölge", "bölgesi", "bölgesi"],
+    ["iç", "senin için içinde", "içinde"],
     ["haus", "die Häuser", "Häuser"],
     ["rechnung", "Stromrechnungen", "Stromrechnungen"],
     ["книга", "с книгой", "книгой"],
