@@ -158,14 +158,20 @@ impl ApiClients {
         let fits = fits && (quota == 0 || drawn.rolling.is_none());
         // Faults during bootstrap keep most shards from the model's release until they end.
         let fits = fits && !drawn.timing.troubled_birth;
-        (fits && random.chance(WITH_MODEL)).then(|| Self { quota, ..Self::new(drawn, random, users, false) })
+        (fits && random.chance(WITH_MODEL)).then(|| Self { quota, ..Self::new(drawn, random, users, None) })
     }
 
     pub(crate) fn note_tenant_shares(&mut self) {
         self.workloads.iter_mut().for_each(Workload::note_tenant_shares);
     }
 
-    pub(crate) fn new(drawn: &Drawn, mut random: Random, users: &mut Vec<User>, in_cluster: bool) -> Self {
+    pub(crate) fn new(
+        drawn: &Drawn,
+        mut random: Random,
+        users: &mut Vec<User>,
+        cluster: Option<&crate::faults::cluster::Setup>,
+    ) -> Self {
+        let in_cluster = cluster.is_some();
         let migrates = drawn.rolling.is_some();
         let (first, count) = (users.len(), 1 + usize::from(random.chance(WITH_BOTH)));
         for id in first..first + count * CLIENTS {
@@ -188,7 +194,8 @@ impl ApiClients {
         (setup.deletes_at_end, setup.deletes_in_faults) = (random.chance(DELETES), random.chance(DELETES));
         setup.quotes_reports = (setup.deletes_at_end || setup.deletes_in_faults) && random.chance(QUOTES);
         // Quotes await the directory's upgrade, which the model does not see. It precedes the tenants of a new cluster.
-        setup.quotes_reports &= !(in_cluster && (migrates || drawn.timing.troubled_birth));
+        setup.quotes_reports &=
+            !cluster.is_some_and(|it| it.migrates() || migrates || drawn.timing.troubled_birth);
         setup.skew = drawn.clocks.is_none().then_some(Duration::from_millis(1));
         setup.kept = match shape.room_messages {
             _ if shape.room_age_s > 0 || drawn.keeping.is_some() => Some(0),

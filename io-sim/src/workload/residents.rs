@@ -121,8 +121,12 @@ impl World<'_> {
     pub(crate) fn add_cluster_users(&mut self, seed: u64) {
         let (setup, users) = (&mut self.cluster.setup, &mut self.users);
         if setup.has_model {
-            users.api =
-                Some(ApiClients::new(&self.drawn, Random::new(seed, "model", 0), &mut users.users, true));
+            users.api = Some(ApiClients::new(
+                &self.drawn,
+                Random::new(seed, "model", 0),
+                &mut users.users,
+                Some(setup),
+            ));
         }
         if setup.mix.has(Workload::Views) && users.views.is_none() {
             Views::add_to(users, &self.drawn, setup.edges().len(), true, seed);
