@@ -359,6 +359,13 @@ groups:
         annotations:
           summary: "The Matrix link of {{ $labels.room }} in {{ $labels.tenant }} has had a backlog for {{ $value | humanizeDuration }}."
           runbook_url: docs/operating/matrix.md#a-link-lags-or-is-blocked
+      - alert: TigerChatMatrixOwes
+        expr: tigerchat_matrix_owed > 0 and ignoring (kind) tigerchat_matrix_up == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Erased data of {{ $labels.tenant }} is still in Matrix: {{ $value }} {{ $labels.kind }} are due."
+          runbook_url: docs/operating/matrix-removals.md#removals-are-owed
   - name: tigerchat-search
     rules:
       - alert: TigerChatSearchDown

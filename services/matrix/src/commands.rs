@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use tigerchat_matrix_core::{Code, LinkStatus};
+use tigerchat_matrix_core::{Code, LinkStatus, Owed};
 use tigerchat_service::Result;
 use tokio::time::{Instant, sleep};
 
@@ -14,12 +14,23 @@ const UNLINK_WAIT: Duration = Duration::from_secs(20);
 const START_WAIT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(100);
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum OnExpiry {
+    Keep,
+    Redact,
+}
+
 /// Matrix ids and errors come from other servers, and could control a terminal.
 pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|it| if it.is_control() { it.escape_default().to_string() } else { it.into() }).collect()
 }
 
-pub(crate) async fn link(config: &Path, room: String, to: Option<String>) -> Result<()> {
+pub(crate) async fn link(
+    config: &Path,
+    room: String,
+    to: Option<String>,
+    on_expiry: Option<OnExpiry>,
+) -> Result<()> {
     let is_adopted = to.is_some();
     if to.as_deref().is_some_and(|it| ruma::RoomOrAliasId::parse(it).is_err()) {
         let expected = "--to: expected an alias or an id in single quotes, such as '#lobby:example.org'";
@@ -28,6 +39,9 @@ pub(crate) async fn link(config: &Path, room: String, to: Option<String>) -> Res
     let data = data_folder(config)?;
     await_start(&data).await;
     let status = ask(&data, &Order::Link { room: room.clone(), to }).await?;
+    if let Some(action) = on_expiry {
+        ask(&data, &Order::Expiry { room: room.clone(), redacts: action == OnExpiry::Redact }).await?;
+    }
     for link in status.links.iter().filter(|it| it.room == room && it.state != "unlinking") {
         println!("{room} is linked to {} ({})", printable(&link.address), printable(&link.matrix_room));
         if let Some(error) = &link.error {
@@ -43,7 +57,7 @@ pub(crate) async fn link(config: &Path, room: String, to: Option<String>) -> Res
             false => "Anyone on any homeserver can join, read and write.",
         };
         println!(
-            "{access}\nOther servers keep their own copies. They may ignore erasures, and retention does not reach them."
+            "{access}\nOther servers keep their own copies. They may ignore erasures, and retention reaches them only with --on-expiry redact."
         );
     }
     Ok(())
@@ -57,9 +71,11 @@ async fn await_start(data: &Path) {
     }
 }
 
-pub(crate) async fn unlink(config: &Path, room: String) -> Result<()> {
+pub(crate) async fn unlink(config: &Path, room: String, abandons: bool) -> Result<()> {
     let (data, deadline) = (data_folder(config)?, Instant::now() + UNLINK_WAIT);
-    let mut status = ask(&data, &Order::Unlink { room: room.clone() }).await?;
+    let order =
+        if abandons { Order::Abandon { room: room.clone() } } else { Order::Unlink { room: room.clone() } };
+    let mut status = ask(&data, &order).await?;
     let is_left = |status: &Status| status.links.iter().any(|it| it.room == room && it.state == "unlinking");
     while is_left(&status) && status.problems.is_empty() && Instant::now() < deadline {
         sleep(POLL).await;
@@ -68,6 +84,7 @@ pub(crate) async fn unlink(config: &Path, room: String) -> Result<()> {
     println!("{room} is unlinked");
     if is_left(&status) {
         println!("The bridge has yet to leave the Matrix room. It continues by itself: see `status`.");
+        print_owed(&status.owed);
     }
     Ok(())
 }
@@ -79,6 +96,7 @@ pub(crate) async fn status(config: &Path, is_json: bool) -> Result<()> {
         return Ok(());
     }
     status.problems.iter().for_each(|problem| println!("not ready: {}", printable(problem)));
+    print_owed(&status.owed);
     if status.links.is_empty() {
         println!("no room is linked");
         return Ok(());
@@ -93,6 +111,20 @@ pub(crate) async fn status(config: &Path, is_json: bool) -> Result<()> {
         println!("{}", line.trim_end());
     }
     Ok(())
+}
+
+fn print_owed(owed: &Owed) {
+    for (room, count) in &owed.redactions {
+        println!("owed: redactions for {room}: {count}");
+    }
+    for (what, count) in [("deleted users", owed.users), ("files to delete", owed.files)] {
+        if count > 0 {
+            println!("owed: {what}: {count}");
+        }
+    }
+    if let Some(error) = &owed.error {
+        println!("owed: {}", printable(&error.to_string()));
+    }
 }
 
 fn cells(link: &LinkStatus) -> [String; 7] {

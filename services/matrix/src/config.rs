@@ -43,6 +43,7 @@ struct Matrix {
     listen: Option<String>,
     as_token_file: PathBuf,
     hs_token_file: PathBuf,
+    admin_token_file: Option<PathBuf>,
     ca_file: Option<PathBuf>,
     #[serde(default)]
     allow_http: bool,
@@ -65,6 +66,7 @@ pub(crate) struct Config {
     pub(crate) cluster: Cluster,
     pub(crate) homeserver: Homeserver,
     pub(crate) hs_token: Secret,
+    pub(crate) admin_token: Option<Secret>,
     pub(crate) fixed: Fixed,
 }
 
@@ -113,6 +115,8 @@ impl Config {
         let tls = tls::client_config(matrix.ca_file.map(|it| folder.join(it)).as_deref(), is_secure)?;
         let as_token = token(folder, &matrix.as_token_file).map_err(|it| it.at("matrix.as_token_file"))?;
         let hs_token = token(folder, &matrix.hs_token_file).map_err(|it| it.at("matrix.hs_token_file"))?;
+        let admin_token = matrix.admin_token_file.map(|it| token(folder, &it)).transpose();
+        let admin_token = admin_token.map_err(|it| it.at("matrix.admin_token_file"))?;
         let address = http::address(variable("TIGERCHAT_MATRIX_LISTEN")?.or(matrix.listen), LISTEN);
         let fixed = Fixed {
             data: data(data_setting, folder)?,
@@ -122,7 +126,7 @@ impl Config {
         };
         let homeserver =
             Homeserver::new(url, [tls, tls::client_config(None, true)?], as_token, names.clone());
-        Ok(Self { tenant, names, cluster, homeserver, hs_token, fixed })
+        Ok(Self { tenant, names, cluster, homeserver, hs_token, admin_token, fixed })
     }
 }
 

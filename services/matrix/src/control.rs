@@ -13,7 +13,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tigerchat_matrix_core::{Code, Failure, LinkStatus};
+use tigerchat_matrix_core::{Code, Failure, LinkStatus, Owed};
 use tigerchat_service::Result;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -33,6 +33,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) enum Order {
     Link { room: String, to: Option<String> },
     Unlink { room: String },
+    Abandon { room: String },
+    Expiry { room: String, redacts: bool },
     Status,
 }
 
@@ -42,6 +44,8 @@ pub(crate) struct Status {
     /// Why the bridge is not ready.
     pub(crate) problems: Vec<String>,
     pub(crate) links: Vec<LinkStatus>,
+    #[serde(default)]
+    pub(crate) owed: Owed,
 }
 
 /// The caller has the database's lock, so a socket that exists is left from a crash.
@@ -73,11 +77,15 @@ async fn answer(mut stream: UnixStream, service: &Service<'_>) -> io::Result<()>
     let result = match read(&mut stream).await? {
         Order::Link { room, to } => service.link(&room, to.as_deref()).await.map(drop),
         Order::Unlink { room } => service.update(|bridge| bridge.unlink(&room)),
+        Order::Abandon { room } => {
+            service.update(|bridge| bridge.unlink(&room).map(|()| bridge.abandon_redactions(&room)))
+        }
+        Order::Expiry { room, redacts } => service.update(|bridge| bridge.redact_expired(&room, redacts)),
         Order::Status => Ok(()),
     };
     service.commit().map_err(io::Error::other)?;
-    write(&mut stream, &result.map(|()| Status { problems: service.problems(), links: service.links() }))
-        .await
+    let status = |()| Status { problems: service.problems(), links: service.links(), owed: service.owed() };
+    write(&mut stream, &result.map(status)).await
 }
 
 pub(crate) async fn ask(data: &Path, order: &Order) -> Result<Status> {

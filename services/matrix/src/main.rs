@@ -42,6 +42,9 @@ enum Command {
         /// An existing Matrix room, such as '#lobby:example.org' [default: create one]
         #[arg(long, value_name = "ALIAS-OR-ID")]
         to: Option<String>,
+        /// What becomes of a message in Matrix once it has expired here [default: as before, or keep]
+        #[arg(long, value_name = "ACTION")]
+        on_expiry: Option<commands::OnExpiry>,
         #[command(flatten)]
         file: File,
     },
@@ -56,6 +59,9 @@ enum Command {
     /// Ends a room's link. Matrix users lose the Matrix room of a private room
     Unlink {
         room: String,
+        /// End the link even if Matrix refuses redactions that are due. Their text stays there
+        #[arg(long)]
+        abandon_redactions: bool,
         #[command(flatten)]
         file: File,
     },
@@ -85,9 +91,13 @@ fn main() -> ExitCode {
             Command::Init(arguments) => init::run(&arguments),
             Command::Check { file, offline } => check::run(&file.path()?, offline).await,
             Command::Run(file) => run::run(&file.path()?).await,
-            Command::Link { room, to, file } => commands::link(&file.path()?, room, to).await,
+            Command::Link { room, to, on_expiry, file } => {
+                commands::link(&file.path()?, room, to, on_expiry).await
+            }
             Command::Status { file, json } => commands::status(&file.path()?, json).await,
-            Command::Unlink { room, file } => commands::unlink(&file.path()?, room).await,
+            Command::Unlink { room, abandon_redactions, file } => {
+                commands::unlink(&file.path()?, room, abandon_redactions).await
+            }
         }
     })
 }

@@ -4,7 +4,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use tigerchat_matrix_core::{Direction, LinkStatus};
+use tigerchat_matrix_core::{Direction, LinkStatus, Owed};
 use tigerchat_service::admin::Monitored;
 
 use crate::service::Service;
@@ -31,6 +31,16 @@ fn gauge(value: u64) -> Gauge {
     gauge
 }
 
+fn by_kind(owed: &Owed) -> Family<[(&'static str, &'static str); 1], Gauge> {
+    let family = Family::<_, Gauge>::default();
+    for (kind, count) in
+        [("redactions", owed.redactions.values().sum()), ("users", owed.users), ("files", owed.files)]
+    {
+        family.get_or_create(&[("kind", kind)]).set(count as i64);
+    }
+    family
+}
+
 impl Monitored for Service<'_> {
     /// One blocked link does not make the bridge unready.
     fn problem(&self) -> Option<String> {
@@ -47,6 +57,7 @@ impl Monitored for Service<'_> {
             gauge(self.problems().is_empty().into()),
         );
         registry.register("links", "Linked rooms", gauge(links.len() as u64));
+        registry.register("owed", "Removals that are due in Matrix", by_kind(&self.owed()));
         for (name, help, value) in OF_LINKS {
             let family = Family::<_, Gauge>::default();
             for link in &links {

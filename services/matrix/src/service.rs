@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use tigerchat_matrix_core::{Bridge, Code, Failure, LinkStatus, Login, Output, Report, Timing, Totals};
+use tigerchat_matrix_core::{Bridge, Code, Failure, LinkStatus, Login, Output, Owed, Report, Timing, Totals};
 use tigerchat_service::cluster::Url;
 use tigerchat_service::connection::{self, Connection};
 use tigerchat_service::credentials::random;
@@ -24,6 +24,9 @@ use crate::database::Database;
 use crate::login::login;
 
 const _: () = assert!(tigerchat_matrix_core::FIRST_ID >= connection::FIRST_ID);
+
+/// Between two looks for files to delete.
+const DELETION_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 enum Cluster {
@@ -43,6 +46,8 @@ pub(crate) struct Service<'a> {
     bridge: RefCell<Bridge>,
     cluster: RefCell<Cluster>,
     tickets: RefCell<BTreeMap<u64, oneshot::Sender<Linked>>>,
+    /// Why the last file was not deleted.
+    deletion_error: RefCell<Option<Failure>>,
     changed: Notify,
     began: Instant,
 }
@@ -57,6 +62,7 @@ impl<'a> Service<'a> {
             database,
             cluster: Cluster::Down(None).into(),
             tickets: RefCell::default(),
+            deletion_error: RefCell::default(),
             changed: Notify::new(),
             began: Instant::now(),
         }
@@ -96,6 +102,16 @@ impl<'a> Service<'a> {
         self.bridge.borrow().totals()
     }
 
+    /// Files count only if the bridge has a token to delete them.
+    pub(crate) fn owed(&self) -> Owed {
+        let mut owed = self.bridge.borrow().owed();
+        if self.config.admin_token.is_none() {
+            owed.files = 0;
+        }
+        owed.error = owed.error.take().or_else(|| self.deletion_error.borrow().clone());
+        owed
+    }
+
     /// Why either side cannot be used.
     pub(crate) fn problems(&self) -> Vec<String> {
         let cluster = match &*self.cluster.borrow() {
@@ -113,6 +129,7 @@ impl<'a> Service<'a> {
         tokio::select! {
             Err(error) = self.drive() => error,
             never = self.stay_connected() => match never {},
+            never = self.delete_files() => match never {},
         }
     }
 
@@ -144,6 +161,24 @@ impl<'a> Service<'a> {
             while let Some((id, result)) = response {
                 self.bridge.borrow_mut().answer(id, result);
                 response = requests.next().now_or_never().flatten();
+            }
+        }
+    }
+
+    async fn delete_files(&self) -> Infallible {
+        let Some(token) = &self.config.admin_token else { return std::future::pending().await };
+        let mut last = String::new();
+        loop {
+            let next = self.bridge.borrow().file_to_delete(&last);
+            last = next.unwrap_or_default();
+            if !last.is_empty() {
+                self.deletion_error.replace(self.config.homeserver.delete_file(&last, token).await.err());
+            }
+
+            if last.is_empty() || self.deletion_error.borrow().is_some() {
+                tokio::time::sleep(DELETION_PAUSE).await;
+            } else {
+                self.update(|bridge| bridge.file_deleted(&last));
             }
         }
     }

@@ -18,6 +18,7 @@ use crate::links::{self, Context, Link, remove};
 use crate::matrix::event::Event;
 use crate::matrix::names::Names;
 use crate::output::{Direction, LinkStatus, Output, Totals};
+use crate::owed::{self, Owed};
 use crate::recovery::registry;
 use crate::scheduler::{Side, Task};
 use crate::shared::{Login, Port, Shared, Timing};
@@ -59,6 +60,7 @@ impl Bridge {
             orders: RefCell::default(),
             profiles_read: RefCell::default(),
             homeserver: RefCell::default(),
+            deletions: RefCell::default(),
             totals: RefCell::default(),
             entropy: Cell::new(entropy),
         });
@@ -68,6 +70,8 @@ impl Bridge {
         this.spawn(Task::Registry, registry::maintain);
         this.spawn(Task::Probe, watch::probe_homeserver);
         this.spawn(Task::Control, create::serve_orders);
+        this.spawn(Task::Users, owed::users::watch);
+        this.spawn(Task::Accounts, owed::accounts::watch);
         this
     }
 
@@ -177,6 +181,34 @@ impl Bridge {
         }
         self.restart_links();
         Ok(())
+    }
+
+    /// Lets the ending links of a room end although the homeserver refuses their redactions.
+    pub fn abandon_redactions(&mut self, room: &str) {
+        owed::redactions::abandon(&self.shared, room);
+    }
+
+    /// Sets whether the events of a room's expired entries are redacted.
+    ///
+    /// # Errors
+    /// If the room has no link.
+    pub fn redact_expired(&mut self, room: &str, redacts: bool) -> Result<(), Failure> {
+        owed::expiry::set_redacting(&self.shared, room, redacts)
+    }
+
+    #[must_use]
+    pub fn owed(&self) -> Owed {
+        Owed::of(&self.shared)
+    }
+
+    /// The next URI after `after` that the host is to delete from the homeserver. Matrix has no standard request for that.
+    #[must_use]
+    pub fn file_to_delete(&self, after: &str) -> Option<String> {
+        owed::files::next(&self.shared, after)
+    }
+
+    pub fn file_deleted(&mut self, uri: &str) {
+        owed::files::note_deleted(&self.shared, uri);
     }
 
     /// The next thing to do.

@@ -38,7 +38,25 @@ impl Failure {
         )
     }
 
-    /// Whether the cluster has refused for a cause in this user or this command, which therefore must not stop the room.
+    /// Whether the command can succeed once the operator has made space.
+    pub(crate) fn is_lack_of_capacity(&self) -> bool {
+        matches!(
+            self.kind(),
+            Some(
+                ErrorCode::TooManyThreads
+                    | ErrorCode::TooManyMembers
+                    | ErrorCode::TooManyAnnotations
+                    | ErrorCode::QuotaExceeded
+            )
+        )
+    }
+
+    /// Whether only the user's own share is used up. The error's number does not tell whose share it is.
+    pub(crate) fn is_user_quota(&self) -> bool {
+        self.kind() == Some(ErrorCode::QuotaExceeded) && self.message.starts_with("the user ")
+    }
+
+    /// Whether the cluster has refused this command, while it serves the room.
     pub(crate) fn is_verdict(&self) -> bool {
         let is_input = matches!(
             self.kind(),
@@ -52,16 +70,7 @@ impl Failure {
                     | ErrorCode::BodyUnfit
             )
         );
-        let is_limit = matches!(
-            self.kind(),
-            Some(
-                ErrorCode::TooManyThreads
-                    | ErrorCode::TooManyMembers
-                    | ErrorCode::TooManyAnnotations
-                    | ErrorCode::QuotaExceeded
-                    | ErrorCode::MessageLimit
-            )
-        );
+        let is_limit = self.is_lack_of_capacity() || self.kind() == Some(ErrorCode::MessageLimit);
         let is_rule = matches!(
             self.kind(),
             Some(

@@ -71,6 +71,10 @@ codes! {
     DatabaseFailed = 21017, "database_failed", false;
     DatabaseForeign = 21018, "database_foreign", false;
     StoreUnavailable = 21019, "store_unavailable", true;
+    RedactionRefused = 21020, "redaction_refused", false;
+    DeletionUnreadable = 21021, "deletion_unreadable", false;
+    ReactionRepeated = 21022, "reaction_repeated", false;
+    FileNotDeleted = 21023, "file_not_deleted", true;
     DatabaseBehind = 21025, "database_behind", false;
     HomeserverBehind = 21026, "homeserver_behind", false;
 }

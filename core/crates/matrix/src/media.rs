@@ -58,12 +58,14 @@ fn unless_final<T>(result: Result<T>) -> Result<Option<T>> {
 /// The content for one of a message's files, without its caption.
 pub(crate) async fn to_matrix(cx: &Context, entry: &Entry, file: &Value) -> Result<Value> {
     let (name, content_type) = (text::file_name(&file["name"]), media_type(&file["type"]));
-    let known = cx.link.copied.borrow().clone().filter(|it| it.0 == *file).map(|it| it.1);
+    // Each message has its own copy, which ends with it.
+    let copy = json!([entry.chain, file]);
+    let known = cx.link.copied.borrow().clone().filter(|it| it.0 == copy).map(|it| it.1);
     let uri = match known {
         Some(uri) => uri,
         None => copy_to_matrix(cx, entry.seq, file, (&name, &content_type)).await?,
     };
-    cx.link.copied.replace(Some((file.clone(), uri.clone())));
+    cx.link.copied.replace(Some((copy, uri.clone())));
     let kind = content_type.split('/').next().filter(|it| matches!(*it, "image" | "video" | "audio"));
     let info = json!({"mimetype": content_type, "size": number_in(&file["size"])});
     Ok(uri.map_or_else(
@@ -124,6 +126,9 @@ pub(crate) async fn from_matrix(cx: &Context, event: &Event) -> Result<Option<Va
     else {
         return Ok(None);
     };
+    if let Some((_, file)) = cx.link.waiting_file.take().filter(|it| it.0 == event.id) {
+        return Ok(Some(file));
+    }
     let failures = cx.link.failed_fetches.take();
     match copy_from_matrix(cx, event, uri).await {
         Err(failure) if failure.is(Code::HomeserverUnavailable) && failures + 1 >= FETCHES_MAX => Ok(None),

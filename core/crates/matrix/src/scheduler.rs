@@ -21,6 +21,8 @@ pub(crate) enum Task {
     Changes,
     Probe,
     Control,
+    Users,
+    Accounts,
     Link(u64, Direction),
 }
 

@@ -16,6 +16,7 @@ use crate::links::create::Order;
 use crate::matrix::Request;
 use crate::matrix::names::Names;
 use crate::output::{Direction, Output, Totals};
+use crate::owed::users::Deletions;
 use crate::recovery::anchors;
 use crate::recovery::registry::Registry;
 use crate::scheduler::{NEVER, Scheduler, Side, Task};
@@ -85,6 +86,7 @@ pub(crate) struct Shared {
     pub(crate) profiles_read: RefCell<BTreeMap<String, u64>>,
     /// The result of the last ping.
     pub(crate) homeserver: RefCell<Option<Result>>,
+    pub(crate) deletions: RefCell<Deletions>,
     pub(crate) totals: RefCell<Totals>,
     pub(crate) entropy: Cell<u64>,
 }

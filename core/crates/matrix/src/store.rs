@@ -76,6 +76,12 @@ impl<T: Serialize + DeserializeOwned> Table<'_, T> {
         self.scan(key, None, false, limit)
     }
 
+    /// The first rows that follow this key.
+    pub(crate) fn after(&self, key: &str, limit: usize) -> Vec<(String, T)> {
+        let rows = self.from(key, limit + 1).into_iter();
+        rows.filter(|it| it.0 != key).take(limit).collect()
+    }
+
     pub(crate) fn first(&self) -> Option<(String, T)> {
         self.from("", 1).pop()
     }

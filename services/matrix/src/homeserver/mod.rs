@@ -80,6 +80,21 @@ impl Homeserver {
         user.ok_or_else(|| Code::HomeserverUnavailable.failure("expected a response of the Matrix API"))
     }
 
+    /// Deletes a file through Synapse's admin API. A file that it does not have counts as deleted.
+    pub(crate) async fn delete_file(&self, uri: &str, token: &Secret) -> Result<(), Failure> {
+        let Ok((server, id)) = <&ruma::MxcUri>::from(uri).parts() else { return Ok(()) };
+        let url = format!("{}/_synapse/admin/v1/media/{server}/{id}", self.url().trim_end_matches('/'));
+        let request = hyper::Request::delete(url).header(AUTHORIZATION, format!("Bearer {}", token.0));
+
+        match self.exchange(request.body(Vec::new()).map_err(requests::invalid)?, TIMEOUT).await {
+            Err(failure) if failure.errcode != "M_NOT_FOUND" => Err(Code::FileNotDeleted.failure(format_args!(
+                "check `matrix.admin_token_file`, and that `matrix.homeserver` serves Synapse's admin API ({})",
+                failure.message
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     /// Pings a bridge as the homeserver would.
     pub(crate) async fn ping_bridge(&self, address: &str, token: &Secret) -> Result<(), Failure> {
         let address = address.replace("0.0.0.0:", "127.0.0.1:").replace("[::]:", "127.0.0.1:");

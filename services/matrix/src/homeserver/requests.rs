@@ -124,6 +124,10 @@ impl Encoder {
                 self.build(leave_room::v3::Request::new(id(room)?), Some(sender))
             }
             Request::Member { room, user, change } => self.change_member(id(room)?, id(user)?, change),
+            Request::Send { sender, room, kind: "m.room.redaction", transaction, content, .. } => {
+                let event = content["redacts"].as_str().unwrap_or_default().into();
+                self.redact(Some(sender), room, event, transaction)
+            }
             Request::Send { sender, room, kind, transaction, content, time } => {
                 let mut request = send_message_event::v3::Request::new_raw(
                     id(room)?,
@@ -134,9 +138,7 @@ impl Encoder {
                 request.timestamp = time.and_then(UInt::new).map(MilliSecondsSinceUnixEpoch);
                 self.build(request, Some(sender))
             }
-            Request::Redact { room, event, transaction } => {
-                self.build(redact_event::v3::Request::new(id(room)?, id(event)?, transaction.into()), None)
-            }
+            Request::Redact { room, event, transaction } => self.redact(None, room, event, transaction),
             Request::State { room } => self.build(get_state_events::v3::Request::new(id(room)?), None),
             Request::GetState { room, kind, key } => {
                 self.build(get_state_event_for_key::v3::Request::new(id(room)?, kind.into(), key), None)
@@ -146,10 +148,7 @@ impl Encoder {
                 None,
             ),
             Request::Messages { room, from, is_backward, limit } => {
-                let direction = if is_backward { Direction::Backward } else { Direction::Forward };
-                let mut request = get_message_events::v3::Request::new(id(room)?, direction);
-                (request.from, request.limit) = (from, UInt::new_saturating(limit as u64));
-                self.build(request, None)
+                self.messages(id(room)?, from, is_backward, limit)
             }
             Request::Event { room, event } => {
                 self.build(get_room_event::v3::Request::new(id(room)?, id(event)?), None)
@@ -158,6 +157,18 @@ impl Encoder {
                 unreachable!("a file takes several requests")
             }
         }
+    }
+
+    fn redact(&self, sender: Option<String>, room: String, event: String, transaction: String) -> Encoded {
+        self.build(redact_event::v3::Request::new(id(room)?, id(event)?, transaction.into()), sender)
+    }
+
+    fn messages(&self, room: OwnedRoomId, from: Option<String>, is_backward: bool, limit: usize) -> Encoded {
+        let direction = if is_backward { Direction::Backward } else { Direction::Forward };
+        let mut request = get_message_events::v3::Request::new(room, direction);
+        request.from = from;
+        request.limit = UInt::new_saturating(limit as u64);
+        self.build(request, None)
     }
 
     fn register(&self, user: &OwnedUserId) -> Encoded {

@@ -3,7 +3,6 @@
 //! Invariant: an intent is stored before the first command. An entry with one of the bridge's keys thus has a mapping or an
 //! intent, or else its event has been given up, and the entry is erased.
 
-use alloc::format;
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
@@ -11,17 +10,13 @@ use serde_json::{Value, json};
 use tigerchat_protocol::errors::ErrorCode;
 
 use crate::chat::{Commit, Entry, REACTION, unless_denied};
-use crate::failure::{Failure, Result, unless_refused};
+use crate::failure::{Failure, Result};
 use crate::keys::Key;
 use crate::links::Context;
 use crate::links::mappings::Mapping;
 use crate::matrix::event::Event;
-use crate::output::{Direction, Report};
 use crate::store::{Table, ordered};
 
-/// The longest wait for slow mode, and the slack in judging a sender's pace, in milliseconds.
-const SLOW_MODE_WAIT_MAX: u64 = 60_000;
-const SLOW_MODE_SLACK: u64 = 500;
 const SENDERS_REMEMBERED: usize = 1_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -111,7 +106,7 @@ pub(super) async fn execute(cx: &Context, event: &Event, command: Command<'_>) -
     let failure = match cx.command::<Commit>(Some(&event.sender), method, members).await {
         Ok(commit) if !commit.duplicate => return Ok(done(cx, event, mapping, commit.seq, commit.chain)),
         Ok(_) => None,
-        Err(failure) if is_final(cx, event, &failure) => Some(failure),
+        Err(failure) if is_final(&failure, mapping.is_some()) => Some(failure),
         Err(failure) => return Err(failure),
     };
     // Neither a duplicate nor a refusal tells whether an earlier attempt was committed.
@@ -137,18 +132,13 @@ pub(super) async fn execute(cx: &Context, event: &Event, command: Command<'_>) -
     }
 }
 
-fn is_final(cx: &Context, event: &Event, failure: &Failure) -> bool {
+/// A lack of capacity blocks the link, but one user cannot do that by using up their own share with messages.
+fn is_final(failure: &Failure, is_content: bool) -> bool {
     match failure.kind() {
-        Some(ErrorCode::KeyConflict | ErrorCode::KeyTooOld | ErrorCode::KeyFromFuture) => true,
-        // A backlog arrives faster than it was written, which is not its sender's fault.
-        Some(ErrorCode::SlowMode) => {
-            let last = cx.link.last_messages.borrow().get(&event.sender).copied();
-            let was_too_fast = last.is_some_and(|(written, published)| {
-                let pause = failure.retry_after_ms + (cx.now() - published);
-                event.time().saturating_sub(written).saturating_add(SLOW_MODE_SLACK) < pause
-            });
-            was_too_fast || failure.retry_after_ms > SLOW_MODE_WAIT_MAX
-        }
+        Some(
+            ErrorCode::KeyConflict | ErrorCode::KeyTooOld | ErrorCode::KeyFromFuture | ErrorCode::SlowMode,
+        ) => true,
+        _ if failure.is_lack_of_capacity() => is_content && failure.is_user_quota(),
         _ => failure.is_verdict(),
     }
 }
@@ -161,7 +151,7 @@ fn done(cx: &Context, event: &Event, mapping: Option<Mapping>, seq: u64, chain: 
         if last.len() >= SENDERS_REMEMBERED {
             last.clear();
         }
-        last.insert(event.sender.clone(), (event.time(), cx.now()));
+        last.insert(event.sender.clone(), event.time());
     }
     cx.add_mapping(seq, Mapping { chain, ..mapping });
     Outcome::Done
@@ -185,28 +175,13 @@ async fn search(cx: &Context, key: &str, mut from: u64) -> Result<Option<Entry>>
     }
 }
 
-/// Tells the Matrix room of a refusal. With `redacts`, it also removes the event, which TigerChat's users do not see.
-pub(super) async fn refuse(
-    cx: &Context,
-    event: &Event,
-    what: &str,
-    failure: Failure,
-    redacts: bool,
-) -> Result {
-    // The other task may have found an earlier attempt's entry meanwhile.
-    if cx.mapping_of(&event.id).is_some() {
-        return Ok(());
-    }
-    if let Some(intent) = intents(cx).get(&key_of(event)).filter(|_| redacts) {
+/// Keeps the event's commands from being tried again.
+pub(super) fn note_refusal(cx: &Context, event: &Event, failure: &Failure) {
+    if let Some(intent) = intents(cx).get(&key_of(event)) {
         intents(cx).put(&key_of(event), &Intent { refusal: Some(failure.clone()), ..intent });
     }
-    let (room, text) =
-        (cx.matrix_room(), format!("TigerChat has refused {what} of {}: {failure}", event.sender));
-    unless_refused(cx.notify(&room, &event.id, &text).await)?;
-    cx.totals.borrow_mut().refused[Direction::FromMatrix as usize] += 1;
-    cx.report(Report::Refused(event.id.clone(), failure));
-    if redacts {
-        unless_refused(cx.redact(&room, &event.id).await)?;
-    }
-    Ok(())
+}
+
+pub(super) fn is_given_up(cx: &Context, event: &Event) -> bool {
+    intents(cx).get(&key_of(event)).is_some_and(|it| it.refusal.is_some())
 }

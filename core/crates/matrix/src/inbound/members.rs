@@ -7,7 +7,8 @@ use alloc::collections::BTreeSet;
 use serde_json::{Value, json};
 use tigerchat_protocol::errors::ErrorCode;
 
-use super::commands::{self, Command, Outcome, refuse};
+use super::commands::{self, Command, Outcome};
+use super::refusals::refuse;
 use crate::chat::{MEMBER, unless_denied};
 use crate::failure::{Code, Result};
 use crate::links::{Context, Link};
@@ -66,7 +67,8 @@ async fn join(cx: &Context, event: &Event) -> Result {
     if is_new && !standing.is_member() {
         match execute(cx, event, "member_set", json!({"user": user}), 0).await {
             // One user's coming and going must not hold the room up. A comparison adds them later.
-            Err(failure) if failure.kind() == Some(ErrorCode::RateLimited) => {}
+            Err(failure)
+                if failure.kind() == Some(ErrorCode::RateLimited) || failure.is_lack_of_capacity() => {}
             result => drop(result?),
         }
     }
@@ -129,7 +131,7 @@ async fn moderate(cx: &Context, event: &Event, user: &str, is_ban: bool) -> Resu
     match outcome {
         Outcome::Refused(failure) if is_created => {
             schedule(cx, &cx.link, user, Cause::Added);
-            refuse(cx, event, "a change of a member", failure, false).await
+            refuse(cx, event, "a change of a member", failure).await
         }
         // An existing room's own moderators decide who is in it, so the user has left.
         Outcome::Refused(_) if standing.is_member() && cx.names.is_matrix_user(user) => {
@@ -170,7 +172,7 @@ pub(super) async fn levels(cx: &Context, event: &Event) -> Result {
         }
         match execute(cx, event, "member_set", members, part).await? {
             Outcome::Refused(_) if !cx.record().is_created => {}
-            Outcome::Refused(failure) => refuse(cx, event, "a change of a role", failure, false).await?,
+            Outcome::Refused(failure) => refuse(cx, event, "a change of a role", failure).await?,
             _ => note_imposed(cx, Imposed::Level, id, true),
         }
     }

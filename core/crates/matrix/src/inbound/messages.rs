@@ -5,10 +5,11 @@ use alloc::string::String;
 use serde_json::{Value, json};
 use tigerchat_protocol::errors::ErrorCode;
 
-use super::commands::{self, Command, Outcome, refuse};
-use super::queue;
+use super::commands::{self, Command, Outcome};
+use super::refusals::{give_up, refuse};
+use super::{pacing, queue};
 use crate::chat::{EDIT, MESSAGE, REACTION};
-use crate::failure::{Result, unless_refused};
+use crate::failure::{Code, Result};
 use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
 use crate::matrix::event::Event;
@@ -17,7 +18,7 @@ use crate::{media, text};
 
 fn mapping(cx: &Context, event: &Event, kind: u8, parent: u64) -> Mapping {
     let (id, sender) = (event.id.clone(), event.sender.clone());
-    Mapping { event: id, room: cx.room_index(), sender, kind, parent, ..Mapping::default() }
+    Mapping { event: id, room: cx.index_of(event), sender, kind, parent, ..Mapping::default() }
 }
 
 fn message_of(cx: &Context, event: &str) -> Option<(u64, Mapping)> {
@@ -49,7 +50,8 @@ pub(super) async fn message(cx: &Context, event: &Event) -> Result {
     };
     let Some(body) = body(cx, event.content()).await else { return Ok(()) };
     let mut members = json!({"body": body});
-    if let Some(file) = media::from_matrix(cx, event).await? {
+    let file = media::from_matrix(cx, event).await?;
+    if let Some(file) = &file {
         members["attachments"] = json!([file["id"]]);
         members["body"] = text::with_files(event.content(), json!([file]), cx.logged_in().await.body_max);
     }
@@ -62,13 +64,20 @@ pub(super) async fn message(cx: &Context, event: &Event) -> Result {
         let mapping = Mapping { thread: thread.map(String::from), ..mapping(cx, event, MESSAGE, parent) };
         Command { method: "publish", members: members.clone(), part, mapping: Some(mapping) }
     };
-    let mut outcome = commands::execute(cx, event, publish(parent, 0)).await?;
+    let result = commands::execute(cx, event, publish(parent, 0)).await;
+    if result.as_ref().is_err_and(|it| it.is_lack_of_capacity()) {
+        cx.link.waiting_file.replace(file.map(|it| (event.id.clone(), it)));
+    }
+    let mut outcome = result?;
     if matches!(&outcome, Outcome::Refused(it) if matches!(it.kind(), Some(ErrorCode::ParentUnknown | ErrorCode::PositionGone)))
     {
         outcome = commands::execute(cx, event, publish(0, 1)).await?;
     }
     let Outcome::Refused(failure) = outcome else { return Ok(()) };
-    refuse(cx, event, "a message", failure, true).await
+    if failure.kind() == Some(ErrorCode::SlowMode) && pacing::postpone(cx, event, &failure).await? {
+        return Ok(());
+    }
+    give_up(cx, event, None, failure).await
 }
 
 async fn edit(cx: &Context, event: &Event, original: &str) -> Result {
@@ -82,7 +91,7 @@ async fn edit(cx: &Context, event: &Event, original: &str) -> Result {
     }
     let (members, mapping) = (json!({"seq": seq, "body": body}), Some(mapping(cx, event, EDIT, seq)));
     match commands::execute(cx, event, Command { method: "edit", members, part: 0, mapping }).await? {
-        Outcome::Refused(failure) => refuse(cx, event, "an edit", failure, true).await,
+        Outcome::Refused(failure) => give_up(cx, event, Some(seq), failure).await,
         _ => Ok(()),
     }
 }
@@ -95,10 +104,10 @@ pub(super) async fn reaction(cx: &Context, event: &Event) -> Result {
         Some(Mapping { reaction: reaction_of(&event.sender, emoji), ..mapping(cx, event, REACTION, seq) });
     let members = json!({"seq": seq, "emoji": emoji});
     match commands::execute(cx, event, Command { method: "react", members, part: 0, mapping }).await? {
-        Outcome::Refused(failure) => refuse(cx, event, "a reaction", failure, true).await,
-        // No erasure would reach a second event for the same reaction.
-        Outcome::Unchanged if cx.mapping_of(&event.id).is_none() => {
-            unless_refused(cx.redact(&cx.matrix_room(), &event.id).await).map(drop)
+        Outcome::Refused(failure) => give_up(cx, event, Some(seq), failure).await,
+        Outcome::Unchanged => {
+            let failure = Code::ReactionRepeated.failure("the user already has this reaction");
+            give_up(cx, event, Some(seq), failure).await
         }
         _ => Ok(()),
     }
@@ -127,7 +136,7 @@ pub(super) async fn redaction(cx: &Context, event: &Event) -> Result {
     }
     match outcome {
         Some(Outcome::Refused(failure)) if failure.kind() != Some(ErrorCode::PositionGone) => {
-            refuse(cx, event, "a removal", failure, false).await
+            refuse(cx, event, "a removal", failure).await
         }
         _ => {
             cx.retire(seq, is_own);
@@ -143,9 +152,7 @@ pub(super) async fn name(cx: &Context, event: &Event) -> Result {
     // The comparison restores the name. An existing room's own moderators may name it as they like.
     cx.compare_soon();
     match outcome {
-        Outcome::Refused(failure) if cx.record().is_created => {
-            refuse(cx, event, "a new name", failure, false).await
-        }
+        Outcome::Refused(failure) if cx.record().is_created => refuse(cx, event, "a new name", failure).await,
         _ => Ok(()),
     }
 }

@@ -6,23 +6,31 @@
 //! Invariant: events are handled one at a time, and one counts as seen only when its effect is committed or refused.
 
 pub(crate) mod commands;
+pub(crate) mod late_redactions;
 pub(crate) mod members;
 mod messages;
+pub(crate) mod pacing;
 pub(crate) mod queue;
+pub(crate) mod refusals;
 pub(crate) mod upgrades;
 
-use crate::failure::{Result, unless_refused};
+use crate::failure::Result;
 use crate::links::{Context, Next};
 use crate::matrix::event::Event;
 use crate::matrix::state::TOMBSTONE_EVENT;
 use crate::matrix::{LEVELS_EVENT, MEMBER_EVENT, MESSAGE_EVENT, NAME_EVENT, REACTION_EVENT};
 use crate::outbound::sending;
 use crate::output::{Direction, Report};
+use crate::owed::{accounts, redactions};
 use crate::recovery::anchors;
 use crate::scheduler::NEVER;
 
 pub(crate) async fn step(cx: &Context) -> Result<Next> {
     if !cx.link.is_checked.get() {
+        if cx.link.owed.borrow().is_stopped {
+            late_redactions::read_replaced(cx).await?;
+            late_redactions::read_ahead(cx).await?;
+        }
         return Ok(Next::Wait(NEVER));
     }
     match advance(cx).await {
@@ -32,12 +40,18 @@ pub(crate) async fn step(cx: &Context) -> Result<Next> {
             cx.compare_soon();
             return Err(failure);
         }
+        Err(failure) if failure.is_lack_of_capacity() => {
+            late_redactions::read_ahead(cx).await?;
+            return Err(failure);
+        }
         result => return result,
     }
     Ok(Next::Wait(cx.now() + cx.timing.pause_max))
 }
 
 async fn advance(cx: &Context) -> Result<Next> {
+    late_redactions::read_replaced(cx).await?;
+
     let (announced, from) = (queue::end(cx, &cx.link), cx.record().token.clone());
     let page = cx.timeline(&cx.matrix_room(), from, false).await?;
     anchors::note_read(cx, &page);
@@ -67,7 +81,8 @@ async fn advance(cx: &Context) -> Result<Next> {
     handle_announced(cx, announced, |_, _| true).await?;
     queue::drop_expired(cx);
     upgrades::redact_strays(cx).await?;
-    Ok(if cx.forget_seen() { Next::Wait(cx.now() + cx.timing.scan) } else { Next::Continue })
+    let wake_at = pacing::release(cx).await?.min(cx.now() + cx.timing.scan);
+    Ok(if cx.forget_seen() { Next::Wait(wake_at) } else { Next::Continue })
 }
 
 /// Handles the events that were announced before the position `end`, if `is_due` agrees to their id and server.
@@ -94,10 +109,11 @@ async fn handle_announced(cx: &Context, end: u64, is_due: impl Fn(&str, &str) ->
 async fn handle(cx: &Context, event: &Event) -> Result {
     if !cx.has_seen(&event.id) {
         members::doubt_entry(cx, &cx.link, event);
+        accounts::note_departure(cx, event);
         if !cx.names.is_ours(&event.sender) {
             carry(cx, event).await?;
         } else if !sending::recognize(cx, event) {
-            unless_refused(cx.redact(&cx.matrix_room(), &event.id).await)?;
+            redactions::redact(cx, &cx.matrix_room(), &event.id, &event.sender).await?;
         }
         cx.mark_seen(&event.id);
     }
@@ -120,6 +136,8 @@ async fn carry(cx: &Context, event: &Event) -> Result {
     let is_live = event.redacted_by().is_none();
     match (&*event.kind, event.state_key()) {
         _ if cx.mapping_of(&event.id).is_some() => {}
+        (MESSAGE_EVENT | "m.sticker" | REACTION_EVENT, None)
+            if is_live && pacing::follows_waiting(cx, event) => {}
         (MESSAGE_EVENT | "m.sticker", None) if is_live => messages::message(cx, event).await?,
         (REACTION_EVENT, None) if is_live => messages::reaction(cx, event).await?,
         ("m.room.redaction", None) => messages::redaction(cx, event).await?,

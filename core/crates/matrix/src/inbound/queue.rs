@@ -4,12 +4,13 @@ use alloc::borrow::ToOwned as _;
 use alloc::format;
 use alloc::string::String;
 
-use super::members;
+use super::{late_redactions, members};
 use crate::keys::digest;
 use crate::links::mappings::{BATCH, SEEN};
 use crate::links::{Context, Link};
 use crate::matrix::event::Event;
 use crate::output::Direction;
+use crate::owed::redactions;
 use crate::scheduler::Task;
 use crate::shared::Shared;
 use crate::store::{number_of, ordered};
@@ -26,6 +27,9 @@ type Announced = (String, String);
 
 /// Takes an event of a transaction. Transactions are repeated and their ids used again, so only the event's id counts.
 pub(crate) fn announce(shared: &Shared, event: &Event) {
+    redactions::note_invitation(shared, event);
+    late_redactions::announce(shared, event);
+
     let Some(link) = shared.link_of(event.room()).filter(|it| it.room != event.room()) else { return };
     let positions = link.table::<u64>(shared, POSITIONS);
     if link.table::<u64>(shared, SEEN).get(&event.id).is_some() || positions.get(&event.id).is_some() {

@@ -7,6 +7,7 @@ use crate::links::{Context, ReplacedRoom, create};
 use crate::matrix::event::Event;
 use crate::outbound::sending;
 use crate::output::Report;
+use crate::owed::redactions;
 
 pub(super) async fn follow(cx: &Context, tombstone: &Event) -> Result {
     let Some(room) = tombstone.content()["replacement_room"].as_str() else { return Ok(()) };
@@ -37,7 +38,7 @@ pub(crate) async fn redact_strays(cx: &Context) -> Result {
         while let Some(page) = unless_refused(cx.timeline(id, from, false).await)? {
             for event in page.events.iter().flatten().filter(|it| cx.names.is_ours(&it.sender)) {
                 if sending::has_mark(cx, event) && !cx.has_seen(&event.id) {
-                    unless_refused(cx.redact(id, &event.id).await)?;
+                    redactions::redact(cx, id, &event.id, &event.sender).await?;
                 }
             }
             from = page.end;

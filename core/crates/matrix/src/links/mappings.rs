@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::Context;
 use crate::chat::{MESSAGE, REACTION};
 use crate::keys::digest;
+use crate::matrix::event::Event;
+use crate::owed::users;
 use crate::store::{Table, number_of, ordered};
 use crate::text::plain_emoji;
 
@@ -29,6 +31,9 @@ pub(crate) struct Mapping {
     pub(crate) room: usize,
     /// The event's.
     pub(crate) sender: String,
+    /// The entry's author. It is stored only if the bot has sent the event for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) author: Option<String>,
     /// The entry's, as are the next two.
     pub(crate) kind: u8,
     pub(crate) parent: u64,
@@ -89,11 +94,39 @@ impl Context {
         self.record().matrix_rooms.len() - 1
     }
 
+    /// The index of an event's Matrix room.
+    pub(crate) fn index_of(&self, event: &Event) -> usize {
+        self.record().matrix_rooms.iter().rposition(|it| it == event.room()).unwrap_or(self.room_index())
+    }
+
+    pub(crate) fn room_of(&self, mapping: &Mapping) -> String {
+        self.record().matrix_rooms.get(mapping.room).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn author_of(&self, mapping: &Mapping) -> Option<String> {
+        mapping.author.clone().or_else(|| self.names.name_of(&mapping.sender))
+    }
+
+    /// Whether its events end with the TigerChat room. An existing Matrix room keeps what its own users have written.
+    pub(crate) fn owns(&self, mapping: &Mapping) -> bool {
+        self.record().is_created || self.names.is_ours(&mapping.sender)
+    }
+
+    pub(crate) fn mappings_from(&self, seq: u64, limit: usize) -> Vec<(u64, Mapping)> {
+        let rows = self.entries().from(&ordered(seq), limit);
+        rows.into_iter().map(|(key, mapping)| (number_of(&key), mapping)).collect()
+    }
+
     /// Returns whether the entry had no mapping yet.
     pub(crate) fn add_mapping(&self, seq: u64, mut mapping: Mapping) -> bool {
         if self.mapping(seq).is_some() {
             return false;
         }
+        mapping.author.take_if(|_| mapping.sender != self.names.bot());
+        if let Some(author) = self.author_of(&mapping) {
+            users::note(self, &author);
+        }
+
         mapping.chain = mapping.chain.chars().take(CHAIN_DIGITS).collect();
         self.entries().put(&ordered(seq), &mapping);
         self.table("events").put(&mapping.event, &seq);
@@ -147,17 +180,6 @@ impl Context {
         self.entries().delete(&ordered(seq));
         mapping.events().for_each(|event| self.table::<u64>("events").delete(event));
         self.table::<u64>("children").delete(&pair(mapping.parent, seq));
-    }
-
-    /// Drops some mappings of the entries before `first`, and returns whether that was all.
-    pub(crate) fn drop_expired(&self, first: u64) -> bool {
-        for _ in 0..BATCH {
-            match self.entries().first().map(|(key, mapping)| (number_of(&key), mapping)) {
-                Some((seq, mapping)) if seq < first => self.drop_mapping(seq, &mapping),
-                _ => return true,
-            }
-        }
-        false
     }
 
     pub(crate) fn has_seen(&self, event: &str) -> bool {

@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use self::mappings::Mapping;
 use crate::failure::{Failure, Result};
-use crate::inbound::queue;
+use crate::inbound::{late_redactions, pacing, queue};
 use crate::output::{Direction, LinkStatus, Output, Report};
+use crate::owed::{self, redactions};
 use crate::recovery::{self, Recovery, Survey};
 use crate::scheduler::Task;
 use crate::shared::{Port, Shared};
@@ -33,6 +34,9 @@ pub(crate) struct Record {
     /// Whether the bridge has created the Matrix room, and so decides all of its state.
     pub(crate) is_created: bool,
     pub(crate) address: String,
+    /// Whether the events of expired entries are redacted.
+    #[serde(default)]
+    pub(crate) redacts_expired: bool,
     /// The Matrix room is the last. It has replaced the others.
     pub(crate) matrix_rooms: Vec<String>,
     /// In the marks of its events. It changes when sequence numbers are used again.
@@ -123,8 +127,14 @@ pub(crate) struct Link {
     pub(crate) head: Cell<u64>,
     /// The failures in a row, and the time of the last.
     pub(crate) failed_invitations: RefCell<BTreeMap<String, (u32, u64)>>,
-    /// For slow mode, each Matrix user's last message: its own time, and when it was published.
-    pub(crate) last_messages: RefCell<BTreeMap<String, (u64, u64)>>,
+    /// For slow mode, when each Matrix user has written their last message that was carried.
+    pub(crate) last_messages: RefCell<BTreeMap<String, u64>>,
+    /// The Matrix event that waits for capacity, with the file that has been uploaded for it.
+    pub(crate) waiting_file: RefCell<Option<(String, serde_json::Value)>>,
+    /// The authors whose refused messages have had a notice lately, with its time.
+    pub(crate) refused_authors: RefCell<BTreeMap<String, u64>>,
+    pub(crate) owed: RefCell<owed::Progress>,
+    pub(crate) late_redactions: RefCell<late_redactions::Search>,
     health: RefCell<[Health; 2]>,
     last_error: RefCell<Option<Failure>>,
 }
@@ -188,6 +198,8 @@ impl Link {
         self.compare_at.set(0);
         self.head.set(0);
         self.survey.take();
+        self.owed.take();
+        self.late_redactions.take();
         self.health.take();
         self.last_error.take();
     }
@@ -208,10 +220,10 @@ impl Link {
             private: record.is_private,
             state: state.into(),
             entries_behind: (self.head.get() + 1).saturating_sub(record.next),
-            events_behind: queue::length(shared, self),
+            events_behind: queue::length(shared, self) + pacing::length(shared, self),
             lag_ms: health.iter().filter_map(|it| it.busy_since).min().map_or(0, |it| now.saturating_sub(it)),
             error,
-            last_error: self.last_error.borrow().clone(),
+            last_error: redactions::failure(shared, self).or_else(|| self.last_error.borrow().clone()),
         }
     }
 }
@@ -316,7 +328,17 @@ impl Context {
 
     /// Stores a notice for the Matrix room, unless the same one is still waiting.
     pub(crate) fn add_notice(&self, text: &str) {
-        let notice = Notice { id: self.random(), is_for_matrix: true, text: text.into() };
+        self.store_notice(text, true);
+    }
+
+    /// Stores a notice for the TigerChat room.
+    pub(crate) fn add_chat_notice(&self, text: &str) {
+        self.store_notice(text, false);
+        self.wake_direction(Direction::ToMatrix);
+    }
+
+    fn store_notice(&self, text: &str, is_for_matrix: bool) {
+        let notice = Notice { id: self.random(), is_for_matrix, text: text.into() };
         self.update(|it| it.notices.extend(it.notices.iter().all(|it| it.text != text).then_some(notice)));
     }
 

@@ -17,6 +17,7 @@ use crate::matrix::state::{RoomState, TOMBSTONE_EVENT};
 use crate::matrix::{Change, Request};
 use crate::outbound::{erasures, notice_body, sending};
 use crate::output::Report;
+use crate::owed::{expiry, redactions};
 use crate::recovery::registry;
 use crate::shared::Shared;
 use crate::store::ordered;
@@ -32,7 +33,7 @@ pub(crate) async fn step(cx: &Context) -> Result<Next> {
     let ending = cx.record().ending;
     let next = match ending {
         Some(Ending::Unlinked) => {
-            if cx.logged_in().await.cluster == cx.record().cluster {
+            if !is_announced(cx) && cx.logged_in().await.cluster == cx.record().cluster {
                 match finish_room(cx).await {
                     Err(failure) if !failure.temporary => {}
                     Ok(Next::Wait(_)) => {}
@@ -64,7 +65,7 @@ pub(crate) async fn step(cx: &Context) -> Result<Next> {
 
 /// Carries a page's erasures, and after the last page sends a notice.
 async fn finish_room(cx: &Context) -> Result<Next> {
-    sending::resolve(cx).await?;
+    unless_refused(sending::resolve(cx).await)?;
     let next = cx.record().next;
     let page = match cx.entries_from(next).await {
         Err(failure) if failure.kind() == Some(ErrorCode::PositionGone) => {
@@ -80,18 +81,28 @@ async fn finish_room(cx: &Context) -> Result<Next> {
     if next <= page.head && !page.messages.is_empty() {
         return Ok(Next::Continue);
     }
+    expiry::erase_users(cx).await?;
     let body = notice_body("This room is no longer bridged to Matrix.");
     cx.command::<Value>(None, "publish", json!({"body": body, "idempotency_key": cx.unique("end")})).await?;
     Ok(Next::Wait(0))
 }
 
+/// A link can wait for its redactions for longer than either side remembers a notice.
+fn is_announced(cx: &Context) -> bool {
+    cx.table::<bool>("flags").get("announced").is_some()
+}
+
 async fn announce(cx: &Context, cause: &str) -> Result {
+    if is_announced(cx) {
+        return Ok(());
+    }
     let text = format!("The TigerChat room {cause}, so this room is no longer bridged.");
     unless_refused(cx.notify(&cx.matrix_room(), &cx.unique("end"), &text).await)?;
     let alias = Some(cx.record().address.clone()).filter(|_| cx.record().is_created);
     if let Some(alias) = alias {
         unless_refused(cx.execute(Request::DeleteAlias { alias }).await)?;
     }
+    cx.table("flags").put("announced", &true);
     Ok(())
 }
 
@@ -99,13 +110,12 @@ async fn announce(cx: &Context, cause: &str) -> Result {
 /// what its own users have written. Returns whether a mapping was left.
 async fn redact_last(cx: &Context) -> Result<bool> {
     let Some((seq, mapping)) = cx.last_mapping() else { return Ok(false) };
-    let room = cx.record().matrix_rooms.get(mapping.room).cloned().unwrap_or_default();
-    let is_ours = cx.record().is_created || cx.names.is_ours(&mapping.sender);
-    for event in mapping.events().skip(mapping.is_redacted.into()).filter(|_| is_ours) {
-        match cx.redact(&room, event).await {
-            Err(failure) if failure.is_refusal() => cx.report(Report::Skipped(seq, failure)),
-            result => result?,
-        }
+    let is_ours = cx.owns(&mapping);
+    if is_ours {
+        erasures::redact(cx, seq).await?;
+    }
+    if cx.record().is_created {
+        erasures::redact_uncarried(cx, seq).await?;
     }
     if (mapping.is_redacted || !is_ours) && seq.is_multiple_of(BATCH as u64) {
         // This lets the host commit.
@@ -116,6 +126,8 @@ async fn redact_last(cx: &Context) -> Result<bool> {
 }
 
 async fn leave(cx: &Context, removes_all: bool) -> Result {
+    redactions::settle(cx).await?;
+
     let (room, bot) = (cx.matrix_room(), cx.names.bot());
     if removes_all {
         unless_refused(cx.set_state("m.room.join_rules", json!({"join_rule": "invite"})).await)?;
@@ -124,6 +136,7 @@ async fn leave(cx: &Context, removes_all: bool) -> Result {
     let state = withdraw_ghosts(cx, &room).await?;
     // No late send of a ghost can arrive any more, and the other servers still get redactions.
     unless_refused(sending::redact_strays(cx).await)?;
+    redactions::settle(cx).await?;
     let others = state.members.keys().filter(|it| !cx.names.is_ours(it) && is_present(state.membership(it)));
     for user in others.filter(|_| removes_all) {
         unless_refused(cx.change_member(user, Change::Kick).await)?;
@@ -143,6 +156,7 @@ async fn leave_replaced(cx: &Context) -> Result {
         withdraw_ghosts(cx, room).await?;
     }
     upgrades::redact_strays(cx).await?;
+    redactions::settle(cx).await?;
     for room in rooms {
         unless_refused(cx.execute(Request::Leave { sender: cx.names.bot(), room }).await)?;
     }

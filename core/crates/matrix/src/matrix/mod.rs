@@ -22,6 +22,7 @@ use crate::text;
 
 pub(crate) const MESSAGE_EVENT: &str = "m.room.message";
 pub(crate) const REACTION_EVENT: &str = "m.reaction";
+pub(crate) const REDACTION_EVENT: &str = "m.room.redaction";
 pub(crate) const MEMBER_EVENT: &str = "m.room.member";
 pub(crate) const NAME_EVENT: &str = "m.room.name";
 pub(crate) const LEVELS_EVENT: &str = "m.room.power_levels";
@@ -73,6 +74,7 @@ pub enum Request {
         user: String,
         change: Change,
     },
+    /// With the type of a redaction, it redacts the event that `content` names in `redacts`.
     Send {
         sender: String,
         room: String,

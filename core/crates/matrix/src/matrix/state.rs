@@ -8,7 +8,7 @@ use alloc::{format, vec};
 use serde_json::{Value, json};
 
 use super::event::Event;
-use super::{LEVELS_EVENT, MESSAGE_EVENT, NAME_EVENT, Request};
+use super::{LEVELS_EVENT, MESSAGE_EVENT, NAME_EVENT, REDACTION_EVENT, Request};
 use crate::chat::Standing;
 use crate::failure::{Code, Result};
 use crate::shared::Port;
@@ -136,7 +136,8 @@ impl RoomState {
             ));
         }
         let levels = self.content(LEVELS_EVENT);
-        let messages = level(&levels["events"][MESSAGE_EVENT]).or(level(&levels["events_default"]));
+        let to_send = |kind| level(&levels["events"][kind]).or(level(&levels["events_default"]));
+        let messages = to_send(MESSAGE_EVENT).max(to_send(REDACTION_EVENT));
         let rights = ["kick", "ban", "redact"].map(|it| level(&levels[it]).unwrap_or(MODERATOR));
         let others = [messages, level(&levels["invite"]), Some(user_level(levels, "").saturating_add(1))];
         let needed = rights.into_iter().chain(others.into_iter().flatten()).max().unwrap_or(MODERATOR);

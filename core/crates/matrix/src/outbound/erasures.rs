@@ -9,19 +9,19 @@ use serde_json::json;
 use super::titles;
 use crate::chat::{Entry, MESSAGE, Page, REACTION, SETTINGS, number_in, unless_denied};
 use crate::failure::Result;
+use crate::inbound::refusals;
 use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
-use crate::matrix::state::RoomState;
-use crate::output::Report;
+use crate::owed::{files, redactions};
 
 /// The most reactions that `current` lists for a message.
 const REACTIONS_LISTED: usize = 32;
 
 pub(crate) async fn carry(cx: &Context, erasure: &Entry) -> Result {
     let seq = number_in(&erasure.body()["erased"]);
-    redact(cx, seq).await?;
+    redact_with_children(cx, seq).await?;
     if cx.mapping(seq).is_some_and(|it| it.kind == MESSAGE) {
-        return redact_children(cx, seq).await;
+        return Ok(());
     }
     match cx.entry(seq).await? {
         Some(erased) if erased.kind == REACTION => compare_reactions(cx, &erased).await,
@@ -30,29 +30,36 @@ pub(crate) async fn carry(cx: &Context, erasure: &Entry) -> Result {
     }
 }
 
+pub(crate) async fn redact_with_children(cx: &Context, seq: u64) -> Result {
+    redact(cx, seq).await?;
+    redact_children(cx, seq).await
+}
+
 /// Redacts an entry's events.
-pub(super) async fn redact(cx: &Context, seq: u64) -> Result {
+pub(crate) async fn redact(cx: &Context, seq: u64) -> Result {
     let Some(mapping) = cx.mapping(seq) else { return Ok(()) };
-    for event in mapping.events().skip(mapping.is_redacted.into()) {
-        redact_event(cx, seq, &mapping, event).await?;
+    for event in mapping.events() {
+        redact_event(cx, &mapping, event).await?;
     }
     cx.retire(seq, true);
     Ok(())
 }
 
-pub(super) async fn redact_event(cx: &Context, seq: u64, mapping: &Mapping, event: &str) -> Result {
-    let room = cx.record().matrix_rooms.get(mapping.room).cloned().unwrap_or_default();
-    match cx.redact(&room, event).await {
-        Err(failure) if failure.is_refusal() => {
-            // It waits for a bot that has lost its power.
-            if mapping.room == cx.room_index() && failure.errcode == "M_FORBIDDEN" {
-                RoomState::read(cx, &room).await?.check(&cx.names.bot(), false)?;
-            }
-            cx.report(Report::Skipped(seq, failure));
-            Ok(())
-        }
-        result => result,
+pub(super) async fn redact_event(cx: &Context, mapping: &Mapping, event: &str) -> Result {
+    files::order_deletion(cx, mapping, event).await?;
+    if mapping.is_redacted && mapping.event == event {
+        return Ok(());
     }
+    redactions::redact(cx, &cx.room_of(mapping), event, &mapping.sender).await
+}
+
+pub(crate) async fn redact_uncarried(cx: &Context, seq: u64) -> Result {
+    let uncarried = refusals::uncarried(cx, seq);
+    while let Some((event, mapping)) = uncarried.first() {
+        redact_event(cx, &mapping, &event).await?;
+        uncarried.delete(&event);
+    }
+    Ok(())
 }
 
 pub(super) async fn redact_children(cx: &Context, seq: u64) -> Result {
@@ -63,7 +70,7 @@ pub(super) async fn redact_children(cx: &Context, seq: u64) -> Result {
             after = child;
         }
     }
-    Ok(())
+    redact_uncarried(cx, seq).await
 }
 
 /// An erased entry does not tell which reaction it has added or taken back, so its author's are read again.

@@ -17,17 +17,26 @@ use crate::matrix::{Change, Request};
 const PROFILE_LIFETIME: u64 = 2_000;
 const PROFILES_REMEMBERED: usize = 10_000;
 /// The most that `users` takes.
-pub(super) const PROFILES_PER_CALL: usize = 100;
+pub(crate) const PROFILES_PER_CALL: usize = 100;
 
 #[derive(Default, Deserialize)]
-struct Profiles {
-    users: Vec<Profile>,
+pub(crate) struct Profiles {
+    pub(crate) users: Vec<Profile>,
 }
 
 #[derive(Deserialize)]
-struct Profile {
-    user: String,
-    name: Option<String>,
+pub(crate) struct Profile {
+    pub(crate) user: String,
+    pub(crate) name: Option<String>,
+    #[serde(default)]
+    pub(crate) deleted: bool,
+}
+
+impl Profile {
+    /// The name of its ghost, which is empty for a deleted user.
+    pub(crate) fn display_name(&self) -> String {
+        self.name.clone().or_else(|| (!self.deleted).then(|| self.user.clone())).unwrap_or_default()
+    }
 }
 
 pub(super) async fn keep_name(cx: &Context, user: &str) -> Result {
@@ -39,16 +48,22 @@ pub(super) async fn keep_name(cx: &Context, user: &str) -> Result {
 pub(super) async fn update_names(cx: &Context, users: &[String]) -> Result {
     let profiles: Option<Profiles> = unless_denied(cx.ask(None, "users", json!({"users": users})).await)?;
     let ghosts = cx.tables.table::<u64>("ghosts");
-    for Profile { user, name } in profiles.unwrap_or_default().users {
+    for profile in profiles.unwrap_or_default().users {
+        let name = profile.display_name();
+        let user = profile.user;
         let Some(ghost) = cx.names.ghost(&user) else { continue };
-        let (name, known) = (name.unwrap_or_else(|| user.clone()), ghosts.get(&user));
+        let known = ghosts.get(&user);
         let wanted = digest(&[&name]);
         if known.is_none() {
             register(cx, &ghost).await?;
         }
         if known != Some(wanted) {
-            unless_refused(cx.execute(Request::SetName { sender: ghost, name }).await)?;
-            ghosts.put(&user, &wanted);
+            let is_set =
+                unless_refused(cx.execute(Request::SetName { sender: ghost, name }).await)?.is_some();
+            // The removal of a deleted user's name stays due.
+            if is_set || !profile.deleted {
+                ghosts.put(&user, &wanted);
+            }
         }
         let mut read = cx.profiles_read.borrow_mut();
         if read.len() >= PROFILES_REMEMBERED {

@@ -109,7 +109,23 @@ async fn carry_first(cx: &Context, entry: &Entry) -> Result {
     RoomState::read(cx, &cx.matrix_room()).await?.check(&cx.names.bot(), is_private)?;
     cx.totals.borrow_mut().refused[Direction::ToMatrix as usize] += 1;
     cx.report(Report::Skipped(entry.seq, refusal));
+    notify_of_refusal(cx, entry);
     Ok(())
+}
+
+/// An author gets one notice between two comparisons, so a silenced user cannot fill the room with notices.
+fn notify_of_refusal(cx: &Context, entry: &Entry) {
+    let mut notified = cx.link.refused_authors.borrow_mut();
+    notified.retain(|_, at| cx.now() < *at + cx.timing.compare);
+    if entry.kind == REACTION || notified.contains_key(&entry.author) {
+        return;
+    }
+
+    notified.insert(entry.author.clone(), cx.now());
+    cx.add_chat_notice(&alloc::format!(
+        "The Matrix room has refused a message of {}. Their messages stay in TigerChat for as long as it refuses them.",
+        entry.author
+    ));
 }
 
 /// Returns false if this way does not exist for the author.
@@ -132,6 +148,7 @@ async fn attempt(cx: &Context, entry: &Entry, parent: Option<&Mapping>, way: Way
     let mut mapping = Mapping {
         room: cx.room_index(),
         sender,
+        author: Some(entry.author.clone()),
         kind: entry.kind,
         parent: entry.parent,
         chain: entry.chain.clone(),

@@ -4,7 +4,7 @@
 
 mod comparison;
 pub(crate) mod erasures;
-mod ghosts;
+pub(crate) mod ghosts;
 pub(crate) mod members;
 mod messages;
 pub(crate) mod position;
@@ -22,13 +22,14 @@ use crate::failure::{Result, unless_refused};
 use crate::inbound::commands;
 use crate::links::{Context, Next, remove};
 use crate::output::Report;
+use crate::owed::{blocked, expiry, redactions, users};
 use crate::recovery;
 
 /// For how long the entries of a page are used, in milliseconds. They may have been erased since.
 const PAGE_LIFETIME: u64 = 1_000;
 
 pub(crate) async fn step(cx: &Context) -> Result<Next> {
-    match advance(cx).await {
+    match advance_or_erase(cx).await {
         Err(failure) if failure.is_room_gone() => {
             cx.report(Report::Deleted);
             remove::begin(cx, &cx.link, true);
@@ -41,6 +42,19 @@ pub(crate) async fn step(cx: &Context) -> Result<Next> {
         }
         result => result,
     }
+}
+
+/// Removals do not wait for a link that is blocked.
+async fn advance_or_erase(cx: &Context) -> Result<Next> {
+    redactions::retry(cx).await?;
+    expiry::erase_users(cx).await?;
+
+    let result = advance(cx).await;
+    match &result {
+        Ok(_) => cx.link.owed.borrow_mut().is_stopped = false,
+        Err(failure) => blocked::work(cx, failure).await?,
+    }
+    result
 }
 
 async fn advance(cx: &Context) -> Result<Next> {
@@ -68,13 +82,17 @@ async fn advance(cx: &Context) -> Result<Next> {
         }
     }
     let is_at_head = cx.record().next > page.head;
-    if !is_at_head || members::apply_deferred(cx).await? || !cx.drop_expired(page.first) {
+    if !is_at_head || members::apply_deferred(cx).await? || !expiry::advance(cx, page.first).await? {
         return Ok(Next::Continue);
     }
-    Ok(Next::Wait(cx.link.compare_at.get()))
+    Ok(Next::Wait(cx.link.compare_at.get().min(redactions::retry_at(cx))))
 }
 
 async fn carry(cx: &Context, entry: &Entry) -> Result {
+    if matches!(entry.kind, ERASURE | MEMBER) {
+        users::suspect(cx, &entry.author);
+    }
+
     match entry.kind {
         _ if recovery::entries::take(cx, entry) => Ok(()),
         MESSAGE | EDIT | REACTION if commands::is_ours(cx, entry) => commands::recognize(cx, entry).await,
@@ -101,7 +119,7 @@ pub(crate) fn notice_body(text: &str) -> Value {
     json!({"text": text, "bridge": "matrix"})
 }
 
-async fn send_notices(cx: &Context) -> Result {
+pub(crate) async fn send_notices(cx: &Context) -> Result {
     let notices = cx.record().notices.clone();
     for notice in notices {
         let occasion = format!("notice-{:x}", notice.id);

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::sending::LASTING_DIGITS;
 use crate::failure::{Code, Result};
-use crate::inbound::commands;
+use crate::inbound::{commands, refusals};
 use crate::links::Context;
 use crate::output::Report;
 
@@ -54,6 +54,7 @@ pub(crate) async fn verify(cx: &Context) -> Result {
     let last_kept = cx.last_mapping().map_or(0, |it| it.0);
     cx.update(|it| it.recovery.last_sent = it.recovery.last_sent.min(last_kept));
     commands::search_from_start(cx);
+    refusals::note_fork(cx);
     cx.update(|it| (it.cluster, it.has_missed) = (cluster, true));
     Ok(())
 }

@@ -18,7 +18,7 @@ pub(super) async fn carry(cx: &Context, edit: &Entry) -> Result {
         return Ok(());
     };
     let Some(message) = cx.entry(seq).await? else { return Ok(()) };
-    let room = cx.record().matrix_rooms.get(mapping.room).cloned().unwrap_or_default();
+    let room = cx.room_of(&mapping);
     let kept = media::files_of(edit);
 
     let events = core::iter::once(&mapping.event).chain(&mapping.further);
@@ -37,10 +37,10 @@ pub(super) async fn carry(cx: &Context, edit: &Entry) -> Result {
         if *event == mapping.event {
             // Its edits repeat the file.
             redact_children(cx, seq).await?;
-            redact_event(cx, seq, &mapping, event).await?;
+            redact_event(cx, &mapping, event).await?;
             cx.retire(seq, true);
         } else {
-            redact_event(cx, seq, &mapping, event).await?;
+            redact_event(cx, &mapping, event).await?;
         }
     }
     Ok(())

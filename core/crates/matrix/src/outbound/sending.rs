@@ -9,12 +9,13 @@ use alloc::string::ToString as _;
 
 use serde_json::{Value, json};
 
-use crate::chat::{Entry, REACTION, number_in};
-use crate::failure::{Result, unless_refused};
+use crate::chat::{Entry, MESSAGE, REACTION, number_in};
+use crate::failure::Result;
 use crate::links::Context;
 use crate::links::mappings::Mapping;
 use crate::matrix::event::Event;
 use crate::matrix::{MESSAGE_EVENT, REACTION_EVENT, Request};
+use crate::owed::{files, redactions};
 
 pub(crate) const MARK: &str = "tigerchat.entry";
 /// All tags of a link begin with the same digits.
@@ -33,6 +34,7 @@ pub(super) async fn send(cx: &Context, entry: &Entry, mapping: Mapping, mut cont
         content[MARK]["file"] = file.into();
         transaction = alloc::format!("{transaction}-{file}");
     }
+    let upload = files::uri_in(&content).filter(|_| entry.kind == MESSAGE);
     let request = Request::Send {
         sender: mapping.sender.clone(),
         room: cx.matrix_room(),
@@ -43,6 +45,9 @@ pub(super) async fn send(cx: &Context, entry: &Entry, mapping: Mapping, mut cont
     };
     cx.update(|it| it.sending = Some(mapping.clone()));
     let event = cx.create(request).await?;
+    if let Some(uri) = upload {
+        files::note_upload(cx, &event, uri);
+    }
     record(cx, entry.seq, Mapping { event, ..mapping });
     Ok(())
 }
@@ -83,7 +88,7 @@ pub(crate) async fn redact_strays(cx: &Context) -> Result {
         let page = cx.timeline(&room, from, false).await?;
         for event in page.events.iter().flatten().filter(|it| cx.names.is_ours(&it.sender)) {
             if !recognize(cx, event) {
-                unless_refused(cx.redact(&room, &event.id).await)?;
+                redactions::redact(cx, &room, &event.id, &event.sender).await?;
             }
         }
         let Some(end) = page.end else { return Ok(()) };

@@ -8,6 +8,7 @@ use crate::failure::{Result, unless_refused};
 use crate::links::Context;
 use crate::matrix::NAME_EVENT;
 use crate::matrix::state::RoomState;
+use crate::owed::redactions;
 use crate::text;
 
 /// Gives the Matrix room the title as it is now, so that changes on both sides at once end the same.
@@ -34,7 +35,7 @@ pub(super) async fn erase(cx: &Context) -> Result {
     let name =
         state.setting(NAME_EVENT).filter(|it| is_bridged(&it.sender) && it.content()["name"] != cx.link.room);
     if let Some(name) = name.filter(|_| title.is_empty()) {
-        unless_refused(cx.redact(&room, &name.id).await)?;
+        redactions::redact(cx, &room, &name.id, &name.sender).await?;
     }
     apply(cx, &title, state.content(NAME_EVENT)).await
 }

@@ -52,6 +52,7 @@ pub(super) fn mapping_for(entry: &Entry) -> Mapping {
     let body = entry.body();
     let emoji = body["emoji"].as_str().filter(|_| entry.kind == REACTION);
     Mapping {
+        author: Some(entry.author.clone()),
         kind: entry.kind,
         parent: entry.parent,
         chain: entry.chain.clone(),

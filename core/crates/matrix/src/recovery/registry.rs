@@ -27,6 +27,8 @@ struct Listing {
     is_private: bool,
     is_created: bool,
     address: String,
+    #[serde(default)]
+    redacts_expired: bool,
     matrix_rooms: Vec<String>,
     tag: String,
     after_entry: u64,
@@ -44,6 +46,7 @@ impl Listing {
             is_private: record.is_private,
             is_created: record.is_created,
             address: record.address.clone(),
+            redacts_expired: record.redacts_expired,
             matrix_rooms: record.matrix_rooms.clone(),
             tag: record.tag.clone(),
             after_entry: record.after_entry,
@@ -61,6 +64,7 @@ impl Listing {
             is_private: self.is_private,
             is_created: self.is_created,
             address: self.address,
+            redacts_expired: self.redacts_expired,
             matrix_rooms: self.matrix_rooms,
             tag: self.tag,
             after_entry: self.after_entry,
@@ -305,6 +309,7 @@ fn catch_up(shared: &Shared, mut record: Record, listing: Option<&Listing>) -> R
     let Some(listing) = listing else { return Record { ending: Some(Ending::Left), ..record } };
     record.recovery.is_database_behind = true;
     record.ending = listing.ending.or(record.ending);
+    record.redacts_expired = listing.redacts_expired;
 
     for rooms in listing.matrix_rooms.windows(2).skip(record.matrix_rooms.len() - 1) {
         let until = shared.unix() + shared.timing.hold;

@@ -3,13 +3,14 @@
 //! Invariant: an event that may have been handled is not handled again, unless the room's log proves that it has no entry.
 
 use super::{Survey, anchors};
-use crate::failure::{Result, unless_refused};
+use crate::failure::Result;
 use crate::links::mappings::SEEN_FOR;
 use crate::links::{Context, Ending};
 use crate::matrix::Timeline;
 use crate::matrix::event::Event;
 use crate::matrix::state::TOMBSTONE_EVENT;
 use crate::outbound::sending;
+use crate::owed::redactions;
 
 pub(super) async fn pass_page(cx: &Context, survey: &mut Survey, page: &Timeline) -> Result {
     if !survey.has_backlog {
@@ -19,7 +20,7 @@ pub(super) async fn pass_page(cx: &Context, survey: &mut Survey, page: &Timeline
     let room = survey.matrix_room(cx);
     for event in page.events.iter().flatten() {
         if event.redacted_by().is_none() && is_redaction_due(cx, survey, event) {
-            unless_refused(cx.redact(&room, &event.id).await)?;
+            redactions::redact(cx, &room, &event.id, &event.sender).await?;
         }
     }
 

@@ -1,0 +1,68 @@
+//! The work of a link that cannot carry its next entry: later erasures, and the notices that it has stopped.
+
+use tigerchat_protocol::errors::ErrorCode;
+
+use super::expiry;
+use crate::chat::{ERASURE, number_in};
+use crate::failure::{Code, Failure, Result, unless_refused};
+use crate::links::Context;
+use crate::outbound::{self, erasures};
+use crate::output::Direction;
+
+const ENCRYPTED: &str = "encrypted";
+
+pub(crate) async fn work(cx: &Context, cause: &Failure) -> Result {
+    if cause.is(Code::MatrixRoomUnfit) || cause.is(Code::PowerMissing) {
+        cx.link.owed.borrow_mut().is_stopped = true;
+        cx.wake_direction(Direction::FromMatrix);
+    } else if !cause.is(Code::StrangerPresent) && !cause.is(Code::StoreUnavailable) && !cause.is_refusal() {
+        return Ok(());
+    }
+
+    carry_erasures(cx).await?;
+    if cause.is(Code::MatrixRoomUnfit) {
+        announce_encryption(cx).await?;
+    }
+    Ok(())
+}
+
+/// The link's position stays, so it meets these erasures again when it resumes.
+async fn carry_erasures(cx: &Context) -> Result {
+    loop {
+        let from = cx.link.owed.borrow().next_ahead.max(cx.record().next);
+        let page = match cx.entries_from(from).await {
+            Err(failure) if failure.kind() == Some(ErrorCode::PositionGone) => {
+                cx.link.owed.borrow_mut().next_ahead = failure.seq;
+                continue;
+            }
+            page => page?,
+        };
+        cx.link.note_head(page.head);
+
+        for erasure in page.messages.iter().filter(|it| it.kind == ERASURE) {
+            erasures::redact_with_children(cx, number_in(&erasure.body()["erased"])).await?;
+        }
+
+        let last = page.messages.last().map_or(page.head, |it| it.seq);
+        cx.link.owed.borrow_mut().next_ahead = last + 1;
+        if last >= page.head && expiry::advance(cx, page.first).await? {
+            return Ok(());
+        }
+    }
+}
+
+/// A Matrix room cannot turn encryption off again.
+async fn announce_encryption(cx: &Context) -> Result {
+    let flags = cx.table::<bool>("flags");
+    if flags.get(ENCRYPTED).is_none() {
+        if unless_refused(cx.state("m.room.encryption", "").await)?.is_none_or(|it| it.is_null()) {
+            return Ok(());
+        }
+        cx.add_notice("This room is encrypted now, so messages are no longer copied to or from TigerChat.");
+        cx.add_chat_notice(
+            "The Matrix room is encrypted now, so messages are no longer copied to or from it.",
+        );
+        flags.put(ENCRYPTED, &true);
+    }
+    outbound::send_notices(cx).await
+}

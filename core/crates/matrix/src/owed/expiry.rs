@@ -1,0 +1,104 @@
+//! The events of expired entries. The cluster no longer knows their authors, so the bridge lists them by author.
+//!
+//! Invariant: expiry ends a mapping only together with its events.
+
+use alloc::format;
+
+use serde_json::json;
+
+use super::users;
+use crate::failure::{Code, Result};
+use crate::keys::digest;
+use crate::links::{Context, Link};
+use crate::outbound::erasures;
+use crate::output::Direction;
+use crate::scheduler::Task;
+use crate::shared::Shared;
+use crate::store::{Table, ordered};
+
+/// In `counts`, the first entry that has not been handled as expired.
+const POSITION: &str = "expired";
+/// The users whose expired messages are to be redacted.
+const ERASED_USERS: &str = "erased-users";
+
+fn entries_of<'a>(shared: &'a Shared, link: &Link, user: &str) -> Table<'a, u64> {
+    link.table(shared, &format!("expired/{}", ordered(digest(&[user]))))
+}
+
+pub(super) fn has_entries_of(shared: &Shared, link: &Link, user: &str) -> bool {
+    entries_of(shared, link, user).first().is_some()
+}
+
+pub(crate) fn set_redacting(shared: &Shared, room: &str, redacts: bool) -> Result {
+    let link = shared.link_of(room).filter(|it| it.room == room);
+    let link = link.ok_or_else(|| Code::NotLinked.failure("the room has no link"))?;
+    if link.record().redacts_expired != redacts {
+        link.update(shared, |it| it.redacts_expired = redacts);
+        // It also applies to what has expired already.
+        link.table::<u64>(shared, "counts").delete(POSITION);
+        shared.restarts.borrow_mut().insert(link.id);
+    }
+    Ok(())
+}
+
+/// Handles some of the entries before `first`, and returns whether that was all.
+pub(crate) async fn advance(cx: &Context, first: u64) -> Result<bool> {
+    let end = first.min(cx.record().next);
+    let counts = cx.table::<u64>("counts");
+    let position = counts.get(POSITION).unwrap_or(1);
+    if position == end {
+        return Ok(true);
+    }
+
+    let mut expired = cx.mappings_from(position, cx.timing.page);
+    expired.retain(|it| it.0 < end);
+    for (seq, mapping) in &expired {
+        if cx.record().redacts_expired && cx.owns(mapping) {
+            for child in cx.children(*seq, 0) {
+                if cx.mapping(child).is_some_and(|it| cx.owns(&it)) {
+                    erasures::redact(cx, child).await?;
+                }
+            }
+            erasures::redact(cx, *seq).await?;
+            cx.drop_mapping(*seq, mapping);
+        } else if let Some(author) = cx.author_of(mapping) {
+            users::note(cx, &author);
+            entries_of(cx, &cx.link, &author).put(&ordered(*seq), seq);
+        }
+        counts.put(POSITION, &(seq + 1));
+    }
+
+    let is_done = expired.len() < cx.timing.page;
+    if is_done {
+        // After a restore of the cluster, this moves it back.
+        counts.put(POSITION, &end);
+    }
+    Ok(is_done)
+}
+
+pub(super) fn order_erasure(shared: &Shared, link: &Link, user: &str) {
+    link.table(shared, ERASED_USERS).put(user, &true);
+    shared.wake(Task::Link(link.id, Direction::ToMatrix));
+}
+
+/// Redacts the expired entries of deleted users. The room's log has an erasure for each of their other entries.
+pub(crate) async fn erase_users(cx: &Context) -> Result {
+    let orders = cx.table::<bool>(ERASED_USERS);
+    while let Some((user, _)) = orders.first() {
+        let first = cx.history(None, json!({"limit": 1})).await?.first;
+        if !advance(cx, first).await? {
+            continue;
+        }
+
+        let entries = entries_of(cx, &cx.link, &user);
+        while let Some((key, seq)) = entries.first() {
+            // A restore of the cluster uses sequence numbers again.
+            if seq < first && cx.mapping(seq).and_then(|it| cx.author_of(&it)).as_ref() == Some(&user) {
+                erasures::redact_with_children(cx, seq).await?;
+            }
+            entries.delete(&key);
+        }
+        orders.delete(&user);
+    }
+    Ok(())
+}
