@@ -80,6 +80,10 @@ impl Backend {
         self.writer.commands.push_back((json!({"as": user, method: members}), now));
     }
 
+    pub(crate) fn pause(&mut self, now: u64) {
+        self.writer.resume_at = now + PAUSE_MS;
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.writer.commands.is_empty()
     }

@@ -31,6 +31,8 @@ struct Memory {
     /// The values before the uncommitted writes.
     undo: RefCell<Vec<(String, Option<String>)>>,
     text: RefCell<Option<String>>,
+    /// By event, the entries that it has ever been mapped to.
+    mapped: RefCell<BTreeMap<String, Vec<u64>>>,
     /// The records that were written during a rebuild, since the last turn.
     rebuilding: RefCell<Vec<Value>>,
 }
@@ -41,6 +43,9 @@ impl Store for Memory {
     }
 
     fn put(&self, key: &str, value: &str) {
+        if let Some((_, event)) = key.split_once("/events/") {
+            self.mapped.borrow_mut().entry(event.into()).or_default().extend(value.parse::<u64>());
+        }
         if key.contains(SECRET) || value.contains(SECRET) {
             self.text.replace(Some(format!("{key} = {value}")));
         }
@@ -90,6 +95,8 @@ pub(crate) struct Host {
     asked: BTreeMap<u64, Value>,
     /// The results of `upload`, by their URL.
     uploads: BTreeMap<String, Value>,
+    /// The replies to commands that a quota has refused.
+    refusals: Vec<String>,
     store: Rc<Memory>,
     link: Link,
     starts_at: u64,
@@ -119,12 +126,17 @@ impl Host {
         self.store.rows.replace(rows);
     }
 
+    pub(crate) fn entries_of(&self, event: &str) -> Vec<u64> {
+        self.store.mapped.borrow().get(event).cloned().unwrap_or_default()
+    }
+
     pub(crate) fn carried(&self) -> u64 {
         self.carried + self.bridge.iter().flat_map(|it| it.totals().carried).sum::<u64>()
     }
 
     pub(crate) fn deadline(&self) -> u64 {
         match &self.bridge {
+            Some(_) if !self.refusals.is_empty() => 0,
             Some(bridge) => bridge.deadline().unwrap_or(u64::MAX).min(self.link.deadline(u64::MAX)),
             None => self.starts_at,
         }
@@ -168,6 +180,7 @@ impl Host {
                 }
             }
         }
+        self.refusals.drain(..).for_each(|frame| bridge.receive(&frame));
         if was_open && !self.link.is_open {
             bridge.disconnected();
         }
@@ -209,6 +222,10 @@ impl Host {
         match output {
             Output::Chat(frame) => {
                 let command: Value = serde_json::from_str(&frame).expect("it is JSON");
+                if let Some(refusal) = ledger.obstacles.refusal_of(&command) {
+                    ledger.count("commands refused at a quota");
+                    return self.refusals.push(refusal);
+                }
                 ledger.writes.note(&command, &Value::Null);
                 self.link.send(cluster, &command);
                 self.asked.insert(number(&command["id"]), command);
@@ -248,6 +265,7 @@ impl Host {
         self.store.roll_back();
         self.carried = self.carried();
         self.replaced.clear();
+        self.refusals.clear();
         let longest = if ledger.chance(25) { 1_000 } else { 60 };
         (self.bridge, self.is_doomed, self.starts_at) =
             (None, false, ledger.now + RESTART_MS + ledger.below(longest));

@@ -8,6 +8,7 @@ use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde_json::Value;
 use tigerchat_matrix_core::Report;
 
+use crate::obstacles::Obstacles;
 use crate::writes::Writes;
 
 /// Every text and every emoji has it.
@@ -59,6 +60,7 @@ pub(crate) struct Ledger {
     pub(crate) exceptions: RefCell<Vec<&'static str>>,
     /// When the operator has asked for the open room to be linked again.
     pub(crate) relinked_at: Vec<u64>,
+    pub(crate) obstacles: Obstacles,
     pub(crate) has_retention: bool,
     /// A row of the bridge's store that had a text.
     pub(crate) stored_text: Option<String>,
@@ -78,6 +80,7 @@ impl Ledger {
             link_changes: [0; 3],
             exceptions: RefCell::default(),
             relinked_at: Vec::new(),
+            obstacles: Obstacles::default(),
             has_retention: false,
             stored_text: None,
             counts: BTreeMap::new(),

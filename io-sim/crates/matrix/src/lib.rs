@@ -10,6 +10,7 @@ mod checkers;
 mod homeserver;
 mod host;
 mod ledger;
+mod obstacles;
 mod older;
 mod scenario;
 mod writes;

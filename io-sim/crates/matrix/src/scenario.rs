@@ -198,6 +198,7 @@ impl Scenario {
 
     fn on_answer(&mut self, cluster: &mut dyn Network, ((command, asked_at), frame): Answered) {
         self.ledger.writes.note(&command, &frame);
+        self.follow_deletion(&frame);
         if let Some(upload) = frame.get("upload").filter(|it| cluster.put_object(it)) {
             self.uploads.push((command.clone(), upload["attachment"].clone()));
             if !self.backend.is_uploading() {
@@ -244,9 +245,11 @@ impl Scenario {
         {
             self.activity = (activity, now);
         }
-        let is_quiet = |it: &LinkStatus| it.lag_ms == 0 && it.state == "up";
+        let is_quiet = |it: &LinkStatus| it.lag_ms == 0 && it.events_behind == 0 && it.state == "up";
         now > self.activity.1 + self.host.timing.compare + 200
-            && self.host.bridge.as_ref().is_some_and(|it| it.links(now).iter().all(is_quiet))
+            && self.host.bridge.as_ref().is_some_and(|it| {
+                it.links(now).iter().all(is_quiet) && it.owed().users == 0 && it.owed().redactions.is_empty()
+            })
     }
 
     /// Begins the next phase once all is done.
@@ -302,6 +305,8 @@ impl Scenario {
     fn heal(&mut self) {
         (self.phase, self.due) = (Phase::Healing, self.ledger.now + CALM_PHASE_MS);
         (self.homeserver.is_faulty, self.host.is_doomed) = (false, false);
+        self.end_obstacles();
+        self.maybe_delete_user();
         for room in ROOMS {
             self.backend.write(
                 self.ledger.now,
@@ -334,6 +339,7 @@ impl Application for Scenario {
                 + self.ledger.below(self.pause_max)
                 + self.pace.delay(self.actions_left, self.pause_max / 2);
             self.roll_back_stores(cluster);
+            self.change_obstacles();
             self.act();
         }
         Ok(false)

@@ -16,6 +16,8 @@ const METHODS: [&str; 4] = ["publish", "edit", "react", "erase"];
 pub(crate) struct Write {
     pub(crate) room: usize,
     pub(crate) is_erasure: bool,
+    /// The user whose reaction it takes back.
+    pub(crate) withdrawn_by: Option<String>,
     /// The entry that it changes, or zero.
     pub(crate) target: u64,
     pub(crate) draft: Option<usize>,
@@ -37,7 +39,8 @@ pub(crate) struct Writes {
     pub(crate) first_after_fork: [Option<u64>; 3],
     /// By room, the first entry when a rebuild of the database has last found that entries had expired.
     pub(crate) first_at_rebuild: [Option<u64>; 3],
-    first: [u64; 3],
+    /// By room, the highest first entry that the bridge has been told of.
+    pub(crate) first: [u64; 3],
     /// By the number of forks and the key.
     all: BTreeMap<(usize, String), Write>,
 }
@@ -77,6 +80,7 @@ impl Writes {
         let write = self.all.entry((forks, key)).or_insert_with(|| Write {
             room: room_of(params).expect("there is no other room"),
             is_erasure: method == "erase",
+            withdrawn_by: command["as"].as_str().filter(|_| params["remove"] == true).map(String::from),
             target: number(&params["seq"]),
             draft: draft_in_body(&params["body"]),
             forks,

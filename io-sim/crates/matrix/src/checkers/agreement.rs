@@ -85,6 +85,7 @@ fn check_message(end: &End<'_>, event: &Event, message: &Value) -> Verdict {
             .events
             .iter()
             .filter(move |it| it.is_visible() && it.relation(kind).is_some_and(|id| parts.contains(&id)))
+            .filter(|it| !end.was_refused(it) || !end.run.host.entries_of(&it.id).is_empty())
     };
     let shown = related("m.replace").rfind(|it| it.sender == event.sender).unwrap_or(event);
     require(NAME, draft_of_event(shown) == draft_of_entry(message), || {

@@ -1,13 +1,16 @@
 //! The `matrix-delivery` checker (I89): at rest, each accepted message is visible exactly once on each side, in the order
 //! of its source.
 
+use std::collections::BTreeMap;
+
 use io_sim::application::number;
 use tigerchat_matrix_core::Report;
 
 use super::{End, Verdict, draft_of_event, require};
 use crate::actions::CHAT_USERS;
 use crate::host::names;
-use crate::ledger::{LOBBY, ROOMS};
+use crate::ledger::{LOBBY, ROOMS, TEAM};
+use crate::obstacles::DELETED_USER;
 use crate::scenario::LinkState;
 
 const NAME: &str = "matrix-delivery";
@@ -47,7 +50,17 @@ fn has_arrived(end: &End<'_>, at: usize) -> Option<bool> {
     let writes = || end.run.ledger.writes.of_room(draft.room);
     let has_expired = copies.entries.iter().any(|it| it.2.is_none());
     let was_erased = writes().any(|it| it.is_erasure && Some(it.target) == end.seq_of(at));
-    if has_expired && was_erased {
+    let obstacles = &end.run.ledger.obstacles;
+    let is_deleted = obstacles.deletes_user && draft.author == DELETED_USER;
+    if obstacles.redacts_expired
+        && draft.room == TEAM
+        && copies.live_entries() == 0
+        && copies.visible_events() < copies.events.len()
+    {
+        // `matrix-orders` judges the redaction.
+        return None;
+    }
+    if has_expired && (was_erased || is_deleted) {
         return None;
     }
 
@@ -63,6 +76,9 @@ fn has_arrived(end: &End<'_>, at: usize) -> Option<bool> {
     }
     let event = copies.events.first().filter(|it| it.redacted_by.as_ref().is_none_or(|it| *it == bot))?;
     let log = &end.run.backend.logs[draft.room];
+    if event.is_visible() && end.was_refused(event) {
+        return None;
+    }
     if event.is_visible() {
         let is_acknowledged = writes().any(|it| {
             it.draft == Some(at) && !it.result.is_null() && it.forks == end.run.ledger.writes.forks()
@@ -78,7 +94,7 @@ fn has_arrived(end: &End<'_>, at: usize) -> Option<bool> {
 
 /// Federation gives a late event no place among the others.
 fn check_order(end: &End<'_>, room: usize) -> Verdict {
-    let mut last = [0; 2];
+    let mut last = BTreeMap::new();
     let events = end.run.homeserver.rooms.events.iter().filter(|it| it.is_visible() && !it.is_late);
     for (event, at) in events.filter_map(|it| Some((it, draft_of_event(it)?))) {
         let draft = &end.run.ledger.drafts[at];
@@ -88,7 +104,9 @@ fn check_order(end: &End<'_>, room: usize) -> Verdict {
             continue;
         }
 
-        let before = std::mem::replace(&mut last[usize::from(draft.is_from_matrix)], seq);
+        // Slow mode keeps only the order of each sender's messages.
+        let is_paced = draft.is_from_matrix && room == TEAM && end.run.ledger.obstacles.had_slow_mode;
+        let before = last.insert((draft.is_from_matrix, is_paced.then_some(&draft.author)), seq).unwrap_or(0);
         let verdict = require(NAME, before <= seq, || {
             format!("entry {seq} follows entry {before} in Matrix: {event:?}")
         });

@@ -3,8 +3,11 @@
 
 use io_sim::application::number;
 
+use super::orders::is_of_deleted_user;
 use super::{End, Verdict, require};
 use crate::homeserver::rooms::{Event, REDACTION};
+use crate::host::names;
+use crate::obstacles::DELETED_USER;
 use crate::scenario::LinkState;
 
 const NAME: &str = "matrix-erasure";
@@ -54,5 +57,33 @@ pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
     let with_rows =
         std::collections::BTreeSet::from_iter(rows.iter().filter_map(|it| it.split('/').next())).len();
     require(NAME, with_rows <= links, || format!("{with_rows} links have rows, but {links} are left"))?;
+    Ok(required)
+}
+
+/// Checks the orders for entries that have expired, and for a deleted user. Returns how many had to arrive.
+pub(super) fn check_expired(end: &End<'_>) -> Verdict<u64> {
+    let ledger = &end.run.ledger;
+    let is_user_deleted = ledger.obstacles.deleted_after == Some(ledger.writes.forks());
+    let mut required = 0;
+
+    for (at, (draft, copies)) in ledger.drafts.iter().zip(&end.copies).enumerate() {
+        let Some((_, entry, None)) = copies.entries.first() else { continue };
+        // An erasure that is still in the log cannot have expired unread.
+        let is_erased =
+            end.run.audits[draft.room].entries.values().any(|it| it["body"]["erased"] == entry["seq"]);
+        let is_deleted = is_user_deleted && copies.events.iter().any(|it| is_of_deleted_user(it));
+
+        if (is_erased || is_deleted) && !copies.events.is_empty() {
+            required += 1;
+            let verdict = require(NAME, copies.visible_events() == 0, || {
+                format!("the expired draft {at} is still in Matrix: {copies:?}")
+            });
+            end.excuse(verdict, || end.loss(at))?;
+        }
+    }
+
+    let name = names().ghost(DELETED_USER).and_then(|it| end.run.homeserver.names.get(&it));
+    let is_named = name.is_some_and(|it| !it.is_empty() && it != DELETED_USER);
+    require(NAME, !(is_user_deleted && is_named), || format!("a deleted user still has the name {name:?}"))?;
     Ok(required)
 }

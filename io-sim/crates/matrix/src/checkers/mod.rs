@@ -6,12 +6,13 @@ mod erasure;
 mod files;
 mod loops;
 mod losses;
+mod orders;
 mod privacy;
 mod rights;
 
 use io_sim::application::{Violation, number};
 use serde_json::Value;
-use tigerchat_matrix_core::Report;
+use tigerchat_matrix_core::{Failure, Report};
 
 pub(crate) use self::delivery::check_progress;
 use crate::backend::Log;
@@ -93,8 +94,21 @@ struct End<'a> {
 }
 
 impl End<'_> {
+    fn refusals(&self, event: &Event) -> impl Iterator<Item = &Failure> {
+        self.run.ledger.reports.iter().filter_map(|report| match report {
+            Report::Refused(id, failure) if *id == event.id => Some(failure),
+            _ => None,
+        })
+    }
+
+    /// A lack of capacity is no reason to give an event up.
     fn was_refused(&self, event: &Event) -> bool {
-        self.run.ledger.reports.iter().any(|it| matches!(it, Report::Refused(id, _) if *id == event.id))
+        self.refusals(event).any(|it| it.name != "quota_exceeded")
+    }
+
+    /// Whether anyone has asked for an entry's erasure.
+    fn was_erased(&self, room: usize, seq: u64) -> bool {
+        self.run.ledger.writes.of_room(room).any(|it| it.is_erasure && it.target == seq)
     }
 }
 
@@ -113,6 +127,7 @@ pub(crate) fn finish(run: &mut Scenario) -> Verdict {
     let refused = run.ledger.reports.iter().filter(|it| matches!(it, Report::Refused(..))).count() as u64;
     let (stayed, after_removals) = (loops::check(&end)?, privacy::check(&end)?);
     rights::check(&end)?;
+    let redactions = orders::check(&end)?;
     let ([to_matrix, from_matrix], erasures) = (delivery::check(&end)?, erasure::check(&end)?);
     let [files_to_matrix, files_from_matrix] = files::check(&end)?;
     let counts = [
@@ -124,8 +139,9 @@ pub(crate) fn finish(run: &mut Scenario) -> Verdict {
         ("texts that had to reach TigerChat", from_matrix),
         ("erasures that had to arrive", erasures),
         ("messages compared", agreement::check(&end)?),
+        ("removals after expiry", erasure::check_expired(&end)?),
         ("refused events", refused),
     ];
-    counts.into_iter().for_each(|(name, count)| run.ledger.add(name, count));
+    counts.into_iter().chain(redactions).for_each(|(name, count)| run.ledger.add(name, count));
     Ok(())
 }

@@ -1,5 +1,5 @@
 //! The `matrix-rights` checker (I92): whatever a Matrix user causes is a command of that user, which the shard judges. The
-//! bridge itself only writes notices, and erases entries whose events are gone.
+//! bridge itself only writes notices, and erases entries whose events are gone or given up.
 
 use io_sim::application::number;
 
@@ -21,8 +21,9 @@ pub(super) fn check(end: &End<'_>) -> Verdict {
                 1 => entry["body"]["bridge"] == "matrix",
                 2 => erased.is_none_or(|erased| {
                     let is_from_matrix = erased["author"].as_str().is_some_and(|it| it.starts_with('@'));
-                    let is_gone =
-                        draft_of_entry(erased).is_none_or(|it| end.copies[it].visible_events() == 0);
+                    let is_gone = draft_of_entry(erased).is_none_or(|it| {
+                        end.copies[it].events.iter().all(|it| !it.is_visible() || end.was_refused(it))
+                    });
                     is_from_matrix && is_gone
                 }),
                 _ => false,

@@ -57,6 +57,7 @@ impl Homeserver {
             Request::Send { sender, room, kind, transaction, content, time } => {
                 self.write(Event { time, ..Event::new(&room, &sender, kind, content) }, Some(transaction))
             }
+            Request::Redact { room, .. } if self.rooms.level(&room, &bot) < 50 => Err(FORBIDDEN),
             Request::Redact { room, event, transaction } => {
                 self.write(Event::new(&room, &bot, REDACTION, json!({"redacts": event})), Some(transaction))
             }

@@ -153,6 +153,7 @@ impl Homeserver {
         for (_, caller, request) in Vec::from_iter(self.requests.extract_if(.., |it| it.0 <= now)) {
             let response = self.execute(&request);
             if let Err((_, errcode)) = response {
+                ledger.add("redactions refused", matches!(request, Request::Redact { .. }).into());
                 ledger.notes.push(format!("the homeserver answers {errcode} to {request:?}"));
             }
             let response = response.map(|body| body.to_string()).map_err(|(status, errcode)| {
