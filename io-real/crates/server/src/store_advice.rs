@@ -18,6 +18,12 @@ pub(crate) fn facts(findings: &Findings, report: StoreReport) -> Vec<Fact> {
             "check the store and [attachments]",
         );
     }
+    if let Some(cause) = &findings.renewal_failure {
+        advise(
+            format!("{name} cannot renew its credentials: {cause}"),
+            "check the role or the credentials file",
+        );
+    }
     if findings.is_public {
         advise(
             format!("the store of attachments of {name} serves files without a signature"),

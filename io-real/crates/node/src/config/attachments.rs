@@ -134,7 +134,7 @@ impl Config {
         let own: Endpoint = values.parsed("attachments.endpoint");
         let public = values.optional("attachments.public_endpoint").unwrap_or_else(|| own.clone());
         let region = values.text("attachments.region");
-        let credentials = Credentials::find(values.path("attachments.credentials_file").as_deref())?;
+        let credentials = Credentials::find(values.path("attachments.credentials_file").as_deref(), region)?;
         let authorities =
             values.path("attachments.ca_file").as_deref().map(jwks::read_authorities).transpose()?;
 

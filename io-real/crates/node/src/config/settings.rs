@@ -189,7 +189,7 @@ const GENERAL: &[Setting] = &[
     setting("attachments.endpoint", Edges, Kind::Url, Derived("none"), "The store's URL. Put `{bucket}` into its host if the store wants the bucket there, and not in the path."),
     setting("attachments.public_endpoint", Own, Kind::Url, Derived("`endpoint`"), "The same, as clients reach it."),
     setting("attachments.region", Own, Kind::Word, Value(Bucket::REGION), "The store's region."),
-    setting("attachments.credentials_file", Own, Kind::Path, Derived("`AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`"), "A file with `aws_access_key_id` and `aws_secret_access_key`, readable by its owner only."),
+    setting("attachments.credentials_file", Own, Kind::Path, Derived("[variables or a role](../operating/store-credentials.md)"), "A file with `aws_access_key_id` and `aws_secret_access_key`, readable by its owner only."),
     setting("attachments.ca_file", Own, Kind::Path, Derived("the system's authorities"), "PEM certificates to trust for the store."),
     setting("attachments.allow_http", Own, BOOLEAN, Value("false"), "Allows an http URL that is not on loopback, so that the network can read files."),
     setting("attachments.url_lifetime", Edges, Kind::Duration(Duration::from_secs(1), Duration::from_secs(3_600)), Value("5m"), "The time in which a client must begin to use a signed URL."),

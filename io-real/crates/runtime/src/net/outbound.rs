@@ -121,7 +121,7 @@ impl Route {
     }
 }
 
-/// For requests to this node's own ports, which take no proxy.
+/// For requests to this node's own ports and its host's agents, which take no proxy.
 pub fn local_agent(timeout: Duration) -> Agent {
     agent(RootCerts::WebPki, None, timeout, 0)
 }

@@ -124,6 +124,10 @@ impl Objects for EdgeStore {
         }
     }
 
+    fn renew_credentials(&self) -> Option<String> {
+        self.bucket.credentials.renew()
+    }
+
     fn name(&self) -> String {
         format!("node {} ({} at {})", self.node, self.bucket.location, self.bucket.own.authority())
     }

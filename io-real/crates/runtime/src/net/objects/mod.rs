@@ -2,6 +2,7 @@
 //!
 //! Invariant: no error or log line has a signed URL or a credential.
 
+mod credentials;
 mod edge_store;
 mod place;
 pub mod removals;
@@ -9,6 +10,7 @@ mod transfer;
 mod versions;
 
 use std::io::Read as _;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -24,8 +26,10 @@ use tigerchat_core::errors::ErrorCode;
 use ureq::http::{Request, Response};
 use ureq::{Agent, Body};
 
+use self::credentials::AccessKey;
+pub use self::credentials::Credentials;
 pub use self::edge_store::EdgeStore;
-pub use self::place::{Credentials, Endpoint, Location};
+pub use self::place::{Endpoint, Location};
 use super::outbound::{self, Route};
 use crate::error::numbered;
 
@@ -65,6 +69,10 @@ pub trait Objects: std::fmt::Debug + Send + Sync {
     fn probe(&self, is_thorough: bool) -> Result<Probed, StoreError>;
     /// The edge and its store, for messages.
     fn name(&self) -> String;
+    /// Renews the credentials if that is due. Returns why the last renewal has failed, if it has.
+    fn renew_credentials(&self) -> Option<String> {
+        None
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +92,7 @@ pub struct Bucket {
     own: url::Url,
     public: url::Url,
     region: String,
-    credentials: Credentials,
+    credentials: Arc<Credentials>,
     agent: Agent,
     /// Whether failed requests are repeated. An edge repeats its work in a later sweep instead.
     retries: bool,
@@ -132,7 +140,7 @@ impl Bucket {
         location: Location,
         [own, public]: [&Endpoint; 2],
         region: &str,
-        credentials: Credentials,
+        credentials: Arc<Credentials>,
         authorities: Option<Vec<CertificateDer<'static>>>,
     ) -> Self {
         let agent = Route::new(own.url(), authorities).agent(REQUEST_TIMEOUT, removals::THREADS);
@@ -169,7 +177,7 @@ impl Bucket {
         [query, headers]: [Signed<'_>; 2],
     ) -> String {
         let time = Timestamp::from_second(validity.from_s.cast_signed()).unwrap_or_default();
-        let Credentials { key, secret, token } = &self.credentials;
+        let AccessKey { key, secret, token, .. } = &*self.credentials.current();
         let (token, query, headers) =
             (token.as_deref().map(String::as_str), query.iter().copied(), headers.iter().copied());
         rusty_s3::signing::sign(
@@ -189,6 +197,7 @@ impl Bucket {
 
     /// The response to a request, or `None` if the store has no such object.
     fn send(&self, call: &Call<'_>) -> Result<Option<Response<Body>>, StoreError> {
+        self.credentials.require_valid()?;
         let url = call.object.map_or_else(|| self.own.clone(), |object| self.url(&self.own, object));
         let validity =
             UrlValidity { from_s: Timestamp::now().as_second().cast_unsigned(), seconds: OWN_LIFETIME_S };
@@ -300,6 +309,10 @@ fn checksum_headers(sha256: &str, names_algorithm: bool) -> Vec<(&'static str, &
 }
 
 impl AttachmentStore for Bucket {
+    fn credentials_end_s(&self) -> Option<u64> {
+        self.credentials.current().end_s
+    }
+
     fn sign_upload(&self, object: &str, validity: UrlValidity, size: u64, sha256: &[u8; 32]) -> SignedUrl {
         let (size, sha256) = (size.to_string(), BASE64.encode(sha256));
         let mut headers = vec![("content-length", &*size), ("content-type", STORED_TYPE)];

@@ -1,23 +1,18 @@
-//! Where objects are, and the credentials for them.
+//! Where objects are.
 
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
-use zeroize::Zeroizing;
-
+use super::credentials::{Credentials, variable};
 use super::{Bucket, StoreError};
 use crate::crypto::jwt::jwks;
-use crate::crypto::jwt::key_file::{self, KeyFileError};
-use crate::crypto::keys;
 use crate::error::Failure;
 use crate::net::outbound::Url;
 
 const SCHEME: &str = "s3://";
 /// Stands for the bucket's name in the host of an endpoint.
 const PLACEHOLDER: &str = "{bucket}";
-/// The parts of credentials, as variables and, in lower case, in a file.
-const NAMES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
 
 /// `s3://BUCKET` or `s3://BUCKET/PREFIX`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,72 +89,6 @@ impl FromStr for Endpoint {
     }
 }
 
-pub struct Credentials {
-    pub(super) key: Zeroizing<String>,
-    pub(super) secret: Zeroizing<String>,
-    pub(super) token: Option<Zeroizing<String>>,
-}
-
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Credentials")
-    }
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
-}
-
-impl Credentials {
-    /// Those in a file, or else in the environment. No metadata service is asked.
-    pub fn find(file: Option<&Path>) -> Result<Self, StoreError> {
-        let Some(path) = file else {
-            let cause = format!(
-                "the store needs credentials: set {} and {}, or name a file with them",
-                NAMES[0], NAMES[1]
-            );
-            return Self::of(NAMES.map(variable)).ok_or(StoreError::Settings(cause));
-        };
-        let invalid = |cause: &dyn fmt::Display| StoreError::Settings(format!("{}: {cause}", path.display()));
-        let (text, exposed_mode) = key_file::read_text(path).map_err(|error| match error {
-            KeyFileError::Invalid(_, cause) => invalid(&cause),
-            KeyFileError::Exposed(error) => invalid(&error),
-        })?;
-        if exposed_mode.is_some() {
-            return Err(invalid(&format_args!(
-                "expected a file that only its owner can read: {}",
-                keys::MODE_ADVICE
-            )));
-        }
-        let cause = "expected one line `aws_access_key_id = ...` and one line `aws_secret_access_key = ...`";
-        Self::parse(&text).ok_or_else(|| invalid(&cause))
-    }
-
-    /// Reads a credentials file of the AWS tools with one profile, or the variables as a shell would set them.
-    fn parse(text: &str) -> Option<Self> {
-        let mut values = [None, None, None];
-        for (name, value) in
-            text.lines().filter_map(|line| line.trim_start_matches("export ").split_once('='))
-        {
-            let Some(at) = NAMES.iter().position(|known| known.eq_ignore_ascii_case(name.trim())) else {
-                continue;
-            };
-            let value = value.split_whitespace().next()?.trim_matches(['"', '\'']);
-            if !value.bytes().all(|byte| byte.is_ascii_graphic())
-                || values[at].replace(value.to_owned()).is_some()
-            {
-                return None;
-            }
-        }
-        Self::of(values)
-    }
-
-    fn of(values: [Option<String>; 3]) -> Option<Self> {
-        let [key, secret, token] = values.map(|it| it.filter(|it| !it.is_empty()).map(Zeroizing::new));
-        Some(Self { key: key?, secret: secret?, token })
-    }
-}
-
 impl Bucket {
     /// The region that most stores other than Amazon's expect.
     pub const REGION: &str = "us-east-1";
@@ -172,17 +101,11 @@ impl Bucket {
             StoreError::Settings(format!("set AWS_ENDPOINT_URL to {}, such as {example}", Endpoint::FORM))
         })?;
         let region = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
-        let file = variable("AWS_SHARED_CREDENTIALS_FILE").filter(|_| variable(NAMES[0]).is_none());
-        let credentials = Credentials::find(file.as_deref().map(Path::new))?;
+        let region = region.as_deref().unwrap_or(Self::REGION);
+        let credentials = Credentials::find(None, region)?;
         let authorities =
             variable("AWS_CA_BUNDLE").map(|path| jwks::read_authorities(Path::new(&path))).transpose()?;
-        let bucket = Self::new(
-            location,
-            [&endpoint; 2],
-            region.as_deref().unwrap_or(Self::REGION),
-            credentials,
-            authorities,
-        );
+        let bucket = Self::new(location, [&endpoint; 2], region, credentials, authorities);
         Ok(Self { retries: true, ..bucket })
     }
 }
@@ -213,21 +136,5 @@ mod tests {
         {
             assert!(url(text).is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn credentials_are_read_as_tools_write_them() {
-        for text in [
-            "[default]\n# chat\naws_access_key_id = id\naws_secret_access_key\t=\tse=cret # new",
-            "export AWS_ACCESS_KEY_ID=\"id\"\nAWS_SECRET_ACCESS_KEY='se=cret'",
-        ] {
-            let read = Credentials::parse(text).unwrap();
-            assert_eq!((read.key.as_str(), read.secret.as_str(), read.token), ("id", "se=cret", None));
-        }
-        assert!(Credentials::parse("aws_access_key_id = id").is_none());
-        assert!(
-            Credentials::parse("aws_access_key_id=a\naws_secret_access_key=b\n[other]\naws_access_key_id=c")
-                .is_none()
-        );
     }
 }

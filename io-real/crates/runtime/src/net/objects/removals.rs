@@ -20,6 +20,8 @@ const QUEUE: usize = 256;
 const PROBE_EVERY: Duration = Duration::from_secs(30);
 /// The pause after a probe has failed, which doubles up to the usual pause.
 const PROBE_RETRY: Duration = Duration::from_secs(1);
+/// The longest wait for a job, after which credentials and markers are kept up to date.
+const UPKEEP_EVERY: Duration = Duration::from_secs(1);
 /// A thorough probe writes, which adds a version in a versioned bucket. So only one probe in this many is thorough.
 const THOROUGH_EVERY: u32 = 120;
 
@@ -59,6 +61,8 @@ pub struct Findings {
     pub is_public: bool,
     /// The store's last refusal to remove a version.
     pub kept_version: String,
+    /// Why the credentials could not be renewed. The last ones may still be valid.
+    pub renewal_failure: Option<String>,
     probe_failure: Option<String>,
     sweep_failure: Option<String>,
 }
@@ -168,16 +172,27 @@ impl Worker {
             let next_probe = Instant::now() + pause;
 
             while let Some(left) = next_probe.checked_duration_since(Instant::now()) {
-                let ended = match jobs.recv_timeout(left) {
+                self.renew_credentials();
+                let ended = match jobs.recv_timeout(left.min(UPKEEP_EVERY)) {
                     Ok(Job::LookUp(lookup)) => self.look_up(lookup),
                     Ok(Job::Remove(removal)) => self.remove(&removal),
-                    Err(RecvTimeoutError::Timeout) => break,
+                    Err(RecvTimeoutError::Timeout) => continue,
                     Err(RecvTimeoutError::Disconnected) => return,
                 };
                 let _ = outcomes.send(ended);
                 let _ = waker.wake();
             }
         }
+    }
+
+    fn renew_credentials(&self) {
+        let failure = self.store.renew_credentials();
+        self.status.note(&|it| {
+            if let (Some(cause), None) = (&failure, &it.renewal_failure) {
+                tracing::warn!("cannot renew the credentials for the store of attachments: {cause}");
+            }
+            it.renewal_failure.clone_from(&failure);
+        });
     }
 
     /// Returns the pause before the next probe.
