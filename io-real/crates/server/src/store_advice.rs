@@ -47,6 +47,13 @@ pub(crate) fn facts(findings: &Findings, report: StoreReport) -> Vec<Fact> {
         advise(format!("{name} {difference}"), ADOPT);
     }
 
+    if report.is_abandoned {
+        advise(
+            "removals of attachments wait, because the store shows that a recovery has replaced this history"
+                .into(),
+            "connect these nodes to the recovered cluster. If that is gone, delete tigerchat/abandoned/ in the store",
+        );
+    }
     if report.has_foreign {
         advise(
             "removals of attachments wait, because another cluster owns their objects".into(),

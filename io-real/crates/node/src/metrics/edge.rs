@@ -63,8 +63,13 @@ pub fn collect_edge(out: &mut Snapshot, edge: &Edge) {
         let report = edge.store_report();
         let help = "1 if the edge's store is not the cluster's.";
         out.add("attachment_store_differs", help, &[], report.store > StoreMatch::Same);
-        let help = "1 if removals wait for a takeover or for locked versions.";
-        out.add("attachment_removals_waiting", help, &[], report.has_foreign || report.has_locked);
+        let help = "1 if removals wait for a takeover or for locked versions, or after a missed recovery.";
+        out.add(
+            "attachment_removals_waiting",
+            help,
+            &[],
+            report.has_foreign || report.has_locked || report.is_abandoned,
+        );
     }
 
     let (shard, (view, primary)): (Label<'_>, _) = (("shard", &edge.config().shard.0), edge.leader());

@@ -5,7 +5,9 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tigerchat_core::types::ClusterId;
-use tigerchat_core::wire::stores::{CLUSTER_MARKERS, Origin, StoreIdentity, WITNESS_MARKERS, witness_marker};
+use tigerchat_core::wire::stores::{
+    CLUSTER_MARKERS, Origin, StoreIdentity, WITNESS_MARKERS, abandoned_marker, witness_marker,
+};
 
 use super::{Bucket, Objects, Probed, StoreError};
 
@@ -126,6 +128,11 @@ impl Objects for EdgeStore {
 
     fn renew_credentials(&self) -> Option<String> {
         self.bucket.credentials.renew()
+    }
+
+    fn mark_abandoned(&self, history: ClusterId) -> Result<(), StoreError> {
+        let name = abandoned_marker(self.cluster, history);
+        if self.first_line(&name)?.is_none() { self.write_marker(&name) } else { Ok(()) }
     }
 
     fn name(&self) -> String {

@@ -23,6 +23,7 @@ use rusty_s3::Method;
 pub use tigerchat_core::chat::comparison::StoredObject;
 use tigerchat_core::edge::{AttachmentStore, SignedUrl, UrlValidity};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::types::ClusterId;
 use ureq::http::{Request, Response};
 use ureq::{Agent, Body};
 
@@ -69,6 +70,10 @@ pub trait Objects: std::fmt::Debug + Send + Sync {
     fn probe(&self, is_thorough: bool) -> Result<Probed, StoreError>;
     /// The edge and its store, for messages.
     fn name(&self) -> String;
+    /// Shows the nodes that have missed a fork that it has replaced their history.
+    fn mark_abandoned(&self, _history: ClusterId) -> Result<(), StoreError> {
+        Ok(())
+    }
     /// Renews the credentials if that is due. Returns why the last renewal has failed, if it has.
     fn renew_credentials(&self) -> Option<String> {
         None

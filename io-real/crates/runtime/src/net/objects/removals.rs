@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use mio::Waker;
 use tigerchat_core::edge::{Edge, LookedUp, Lookup, Removal};
+use tigerchat_core::types::ClusterId;
 
 use super::{Objects, Probed, StoreError};
 use crate::channel::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
@@ -43,6 +44,8 @@ pub struct Removals {
     queue: Option<SyncSender<Job>>,
     outcomes: (Sender<Ended>, Receiver<Ended>),
     waker: Arc<Waker>,
+    /// A copy of the list in `status`, so that a turn takes no lock.
+    abandoned: Vec<ClusterId>,
     status: Arc<Status>,
 }
 
@@ -51,6 +54,8 @@ pub struct Status {
     pub removed: AtomicU64,
     pub failed: AtomicU64,
     findings: Mutex<Findings>,
+    /// The histories that the forks which the edge knows have replaced.
+    abandoned: Mutex<Vec<ClusterId>>,
 }
 
 /// What the requests to the store have shown.
@@ -99,14 +104,25 @@ impl Status {
 impl Removals {
     /// `waker` wakes the edge's loop when a job has ended.
     pub fn new(waker: Arc<Waker>) -> Self {
-        Self { queue: None, outcomes: channel::unbounded(), waker, status: Arc::default() }
+        Self {
+            queue: None,
+            outcomes: channel::unbounded(),
+            waker,
+            abandoned: Vec::new(),
+            status: Arc::default(),
+        }
     }
 
     /// Returns what the jobs report to, if there is a store.
     pub fn configure(&mut self, store: Option<Arc<dyn Objects>>) -> Option<Arc<Status>> {
         self.queue = None;
-        let worker =
-            Worker { store: store?, status: Arc::clone(&self.status), light_probes: 0, retry: PROBE_RETRY };
+        let worker = Worker {
+            store: store?,
+            status: Arc::clone(&self.status),
+            light_probes: 0,
+            retry: PROBE_RETRY,
+            marked: Vec::new(),
+        };
         self.status.note(&|it| it.name = worker.store.name());
 
         let (queue, jobs) = channel::bounded(QUEUE);
@@ -134,7 +150,12 @@ impl Removals {
     }
 
     /// Starts the jobs that the edge has offered in a turn.
-    pub fn start(&self, edge: &mut Edge) {
+    pub fn start(&mut self, edge: &mut Edge) {
+        if edge.abandoned_histories().ne(self.abandoned.iter().copied()) {
+            self.abandoned = edge.abandoned_histories().collect();
+            lock(&self.status.abandoned).clone_from(&self.abandoned);
+        }
+
         while let Some(lookup) = edge.next_lookup() {
             let ticket = lookup.ticket;
             if !self.enqueue(Job::LookUp(lookup)) {
@@ -162,6 +183,8 @@ struct Worker {
     /// The probes that are left before the next thorough one.
     light_probes: u32,
     retry: Duration,
+    /// The abandoned histories whose markers were checked since the last thorough probe.
+    marked: Vec<ClusterId>,
 }
 
 impl Worker {
@@ -173,6 +196,7 @@ impl Worker {
 
             while let Some(left) = next_probe.checked_duration_since(Instant::now()) {
                 self.renew_credentials();
+                self.mark_abandoned();
                 let ended = match jobs.recv_timeout(left.min(UPKEEP_EVERY)) {
                     Ok(Job::LookUp(lookup)) => self.look_up(lookup),
                     Ok(Job::Remove(removal)) => self.remove(&removal),
@@ -195,6 +219,19 @@ impl Worker {
         });
     }
 
+    /// After a failure, it waits for a probe to succeed.
+    fn mark_abandoned(&mut self) {
+        let abandoned = lock(&self.status.abandoned).clone();
+        if abandoned == self.marked || self.status.findings().probe_failure.is_some() {
+            return;
+        }
+
+        match abandoned.iter().try_for_each(|history| self.store.mark_abandoned(*history)) {
+            Ok(()) => self.marked = abandoned,
+            Err(error) => self.status.note(&|it| it.probe_failure = Some(error.to_string())),
+        }
+    }
+
     /// Returns the pause before the next probe.
     fn probe(&mut self) -> Duration {
         let is_thorough = self.light_probes == 0 || self.status.findings().failure().is_some();
@@ -203,6 +240,7 @@ impl Worker {
             Ok(Probed::Usable { is_public }) => {
                 self.light_probes = THOROUGH_EVERY - 1;
                 self.retry = PROBE_RETRY;
+                self.marked.clear();
                 self.status.note(&|it| {
                     it.is_public = is_public;
                     it.probe_failure = None;
