@@ -92,7 +92,8 @@ impl Services {
             text: "an edge's last search did not reach the search service, or found it unavailable".into(),
             remedy: "check tigerchat-search and `search.url`".into(),
         });
-        of_keys.take(FACTS_MAX).chain(of_redis).chain(of_store).chain(of_search).collect()
+        let of_tenants = store_advice::full_tenants(edge).take(FACTS_MAX);
+        of_keys.take(FACTS_MAX).chain(of_redis).chain(of_store).chain(of_search).chain(of_tenants).collect()
     }
 
     pub(crate) fn collect(&self, out: &mut Snapshot) {

@@ -1,7 +1,7 @@
 //! What an edge's node reports about its store of attachments.
 
 use tigerchat_core::directory::health::Fact;
-use tigerchat_core::edge::{StoreMatch, StoreReport};
+use tigerchat_core::edge::{Edge, StoreMatch, StoreReport};
 use tigerchat_runtime::net::objects::removals::Findings;
 
 const ADOPT: &str =
@@ -70,4 +70,15 @@ pub(crate) fn facts(findings: &Findings, report: StoreReport) -> Vec<Fact> {
         );
     }
     facts
+}
+
+/// The tenants whose attachments take at least four fifths of their limit. The text has no figure, which would differ
+/// between edges.
+pub(crate) fn full_tenants(edge: &Edge) -> impl Iterator<Item = Fact> {
+    let is_near = |bytes: u64, limit: u64| limit > 0 && bytes >= limit - limit / 5;
+    let full = edge.attachment_bytes().filter(move |(_, bytes, limits)| is_near(*bytes, limits.tenant_bytes));
+    full.map(|(tenant, ..)| Fact::Advice {
+        text: format!("the attachments of tenant {} take 80 % or more of its limit", tenant.0),
+        remedy: "raise its `attachment_bytes`, or set retention".into(),
+    })
 }

@@ -107,7 +107,8 @@ impl Shared {
             text += "\n[edge]\ntokens_file = \"tokens\"\n";
             for (name, value, _) in SAFE_EDGE {
                 // A node that joins or restores an older cluster must not refuse the rooms that its application creates.
-                let is_newer = name.starts_with("global_") || name == "close_removed_tokens";
+                let is_newer =
+                    name.starts_with("global_") || matches!(name, "close_removed_tokens" | "upload_shares");
                 if !is_newer || self.refuses_unsafe {
                     let _ = writeln!(text, "{name} = {value}");
                 }
@@ -139,7 +140,7 @@ impl Shared {
 }
 
 /// The settings under `[edge]` whose default is that of an earlier release: name, safe value, and what is allowed without.
-pub(crate) const SAFE_EDGE: [(&str, &str, &str); 7] = [
+pub(crate) const SAFE_EDGE: [(&str, &str, &str); 8] = [
     ("close_removed_tokens", "true", "a client stays connected after its static token is removed"),
     ("device_removal", "\"all_rooms\"", "a token for one room can remove its user's devices"),
     ("fair_shares", "true", "one user can take all connections, or fill the data file"),
@@ -147,6 +148,7 @@ pub(crate) const SAFE_EDGE: [(&str, &str, &str); 7] = [
     ("global_rooms", "\"server\"", "any user can create rooms in the peers' regions"),
     ("immutable_rooms", "\"server\"", "any user can make messages permanent"),
     ("joins_per_minute", "6", "a user who may only read can add any number of entries"),
+    ("upload_shares", "true", "one user can use up a tenant's space for attachments"),
 ];
 
 /// The settings under `[node]` whose default is that of an earlier release, in the form of [`SAFE_EDGE`].

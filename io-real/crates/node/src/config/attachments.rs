@@ -18,6 +18,8 @@ use crate::edge_options::EdgeOptions;
 /// The most that a store takes in one request.
 const SIZE_MAX: u64 = 5 << 30;
 const TYPES_MAX: usize = 64;
+/// By default, the unused uploads of a user may be one message with the most files of the greatest size.
+const UNUSED_FILES: u64 = 10;
 
 /// What a tenant's table gives of [`AttachmentLimits`].
 #[derive(Clone, Debug, Default)]
@@ -26,6 +28,8 @@ pub(super) struct Given {
     types: Option<Vec<String>>,
     tenant_bytes: Option<u64>,
     user_bytes: Option<u64>,
+    user_total: Option<u64>,
+    user_unused: Option<u64>,
 }
 
 impl Given {
@@ -41,6 +45,8 @@ impl Given {
             types: types.transpose()?,
             tenant_bytes: table.get("attachment_bytes", parse_bytes)?,
             user_bytes: table.get("attachment_user_bytes", parse_bytes)?,
+            user_total: table.get("attachment_user_total", parse_bytes)?,
+            user_unused: table.get("attachment_user_unused", parse_bytes)?,
         })
     }
 
@@ -51,26 +57,40 @@ impl Given {
             types: self.types.or(other.types),
             tenant_bytes: self.tenant_bytes.or(other.tenant_bytes),
             user_bytes: self.user_bytes.or(other.user_bytes),
+            user_total: self.user_total.or(other.user_total),
+            user_unused: self.user_unused.or(other.user_unused),
         }
     }
 
-    fn limits(&self) -> AttachmentLimits {
+    fn limits(&self, has_shares: bool) -> AttachmentLimits {
         let mut limits = AttachmentLimits::default();
         limits.size = self.size.unwrap_or(limits.size);
         limits.types = self.types.clone().unwrap_or_default();
         limits.tenant_bytes = self.tenant_bytes.unwrap_or(limits.tenant_bytes);
-        limits.user_bytes = self.user_bytes.unwrap_or(limits.user_bytes);
+        limits.user_bytes = self.user_bytes.or(self.user_total).unwrap_or(limits.user_bytes);
+        limits.user_total_bytes = self.user_total.or(has_shares.then_some(limits.user_bytes));
+        limits.user_unused_bytes = self.user_unused.or(has_shares.then_some(UNUSED_FILES * limits.size));
         limits
     }
 }
 
 fn parse_bytes(text: &str) -> Option<u64> {
-    let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
+    let (number, unit) =
+        text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.').unwrap_or(text.len()));
     let unit = unit.trim_start().to_ascii_lowercase();
     let power = |units: [&str; 5]| units.iter().position(|it| *it == unit).map(|at| at as u32);
     let binary = power(["", "kib", "mib", "gib", "tib"]).map(|power| 1024_u64.pow(power));
     let factor = binary.or_else(|| Some(1000_u64.pow(power(["b", "kb", "mb", "gb", "tb"])?)))?;
-    number.parse::<u64>().ok()?.checked_mul(factor)
+
+    // Three digits after the point could be meant as thousands, and a byte has no parts.
+    let (whole, hundredths) = match number.split_once('.') {
+        None => (number, 0),
+        Some((whole, digits)) if factor > 1 && (1..=2).contains(&digits.len()) => {
+            (whole, format!("{digits:0<2}").parse::<u64>().ok()?)
+        }
+        Some(_) => return None,
+    };
+    whole.parse::<u64>().ok()?.checked_mul(factor)?.checked_add(hundredths * factor / 100)
 }
 
 fn parse_type(text: &str) -> Option<String> {
@@ -164,7 +184,8 @@ impl Config {
         settings.stream_lifetime = self.duration("attachments.stream_lifetime");
         settings.unused = self.duration("attachments.keep_unused");
         settings.sweep = self.duration("attachments.sweep_every");
-        settings.tenants = self.tenants.iter().map(|it| (it.id, it.attachments.limits())).collect();
+        let has_shares = values.parsed("edge.upload_shares");
+        settings.tenants = self.tenants.iter().map(|it| (it.id, it.attachments.limits(has_shares))).collect();
         options.attachments = Some((settings, Arc::new(store)));
         Ok(())
     }
@@ -176,12 +197,18 @@ mod tests {
 
     #[test]
     fn sizes_have_binary_or_decimal_units() {
-        for (text, bytes) in
-            [("0", 0), ("512", 512), ("25MiB", 25 << 20), ("25 mb", 25_000_000), ("1 TiB", 1 << 40)]
-        {
+        for (text, bytes) in [
+            ("0", 0),
+            ("512", 512),
+            ("1.5GiB", 3 << 29),
+            ("0.25kB", 250),
+            ("25MiB", 25 << 20),
+            ("25 mb", 25_000_000),
+            ("1 TiB", 1 << 40),
+        ] {
             assert_eq!(parse_bytes(text), Some(bytes), "{text}");
         }
-        for text in ["MiB", "-1", "1.5GiB", "1,000", "25M", "99999999999TiB"] {
+        for text in ["MiB", "-1", "1.5", "1.GiB", "1.000MB", "1,000", "25M", "99999999999TiB"] {
             assert_eq!(parse_bytes(text), None, "{text}");
         }
     }

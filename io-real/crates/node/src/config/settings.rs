@@ -147,6 +147,7 @@ const GENERAL: &[Setting] = &[
     setting("edge.handshakes_per_minute", Edges, Kind::Integer(0, 1_000_000), Value("120"), "A user's handshakes in one encrypted room, or 0 for no limit."),
     setting("edge.claims_per_minute", Edges, Kind::Integer(0, 1_000_000), Value("1200"), "A user's claims of key packages, or 0 for no limit."),
     setting("edge.fair_shares", Edges, BOOLEAN, Value("false"), "Give tenants and users [shares](../operating/tenants.md#quotas) of connections, presence and stored bytes, and make each tenant sure of some. `init` writes `true`."),
+    setting("edge.upload_shares", Edges, BOOLEAN, Value("false"), "Limit each user's attachments over all shards, and their [unused uploads](../operating/attachments.md#limits). `init` writes `true`."),
     setting("edge.shutdown_over", Own, Kind::Duration(Duration::ZERO, Duration::from_secs(3_600)), Value("10s"), "The time over which a stopping edge disconnects its clients, at 1,000 a second or faster."),
     setting("edge.wait_for_keys", Own, Kind::Duration(Duration::ZERO, Duration::from_secs(86_400)), Value("3s"), "How long a starting edge is not ready while it lacks the keys of a `jwks_url`."),
     setting("edge.loops", Own, Kind::Integer(1, 64), Derived("half of the cores, from 1 to 8"), "Event loops for clients. With 1, the edge shares the loop of the links and the first replica. With more, it has a thread of its own, and the others share the sockets, with their TLS and framing."),
