@@ -344,6 +344,12 @@ pub trait Commands {
         self.call("forward", &source.with("attachment", attachment))
     }
 
+    /// Ends an upload that no message names, so that it stops counting against the user's limits. A preview is an upload
+    /// of its own. It needs the feature `content`.
+    fn upload_cancel(&self, room: &str, attachment: &str) -> Pending<()> {
+        Empty::discard(self.call("upload_cancel", &Params::room(room).with("attachment", attachment)))
+    }
+
     /// Removes a file and its preview from one's own message, or as a moderator from anyone's. Readers get an edit.
     /// It needs the feature `content`. Retries use one key.
     fn attachment_remove(&self, room: &str, seq: u64, attachment: &str) -> Pending<Receipt> {

@@ -52,6 +52,23 @@ impl fmt::Debug for NewFile {
     }
 }
 
+/// Cancels an upload whose transfer fails, is dropped, or continues at another URL.
+struct UnfinishedUpload<'a> {
+    client: &'a Client,
+    room: &'a str,
+    /// Empty for a download, and after a success.
+    id: String,
+}
+
+impl Drop for UnfinishedUpload<'_> {
+    fn drop(&mut self) {
+        if !self.id.is_empty() {
+            // If this fails, as on an earlier server, the upload expires.
+            drop(self.client.upload_cancel(self.room, &self.id));
+        }
+    }
+}
+
 impl Client {
     /// Stores a file for one room. Pass the result to [`PublishOptions::attachments`](crate::PublishOptions::attachments)
     /// within 24 hours. Dropping the future cancels the transfer.
@@ -63,7 +80,7 @@ impl Client {
 
         let sign = || self.upload_url(room, size, &sha256, &content_type);
         let request = Request::Put { content, on_progress };
-        let (target, _) = self.transfer(sign().await?, &sign, request).await?;
+        let (target, _) = self.transfer(room, sign().await?, &sign, request).await?;
         let id = target.attachment;
         Ok(Attachment {
             id,
@@ -99,7 +116,7 @@ impl Client {
     async fn copy(&self, room: &str, seq: u64, id: &str, to_room: &str) -> Result<String> {
         let sign = || self.forward_url(room, seq, id, to_room);
         let request = Request::Put { content: Vec::new(), on_progress: Arc::new(|_, _| {}) };
-        Ok(self.transfer(sign().await?, &sign, request).await?.0.attachment)
+        Ok(self.transfer(room, sign().await?, &sign, request).await?.0.attachment)
     }
 
     /// Reads a file of the message `seq`, and checks its size and digest. It holds the whole file in memory. The client
@@ -119,7 +136,7 @@ impl Client {
         let content = if let Some(content) = kept {
             content
         } else {
-            let (_, content) = self.transfer(source, &sign, Request::Get { size: file.size }).await?;
+            let (_, content) = self.transfer(room, source, &sign, Request::Get { size: file.size }).await?;
             let (sha256, content) = detached(|_| Ok((sha256(&content), Arc::<[u8]>::from(content)))).await?;
             if content.len() as u64 != file.size || sha256 != file.sha256 {
                 return Err(Error::AttachmentMismatch);
@@ -134,19 +151,26 @@ impl Client {
     /// Repeats a request after a temporary failure. Returns the URL that has worked, and the response's bytes.
     async fn transfer(
         &self,
+        room: &str,
         mut target: SignedUrl,
         sign: &(dyn Fn() -> Pending<SignedUrl> + Sync),
         request: Request,
     ) -> Result<(SignedUrl, Vec<u8>)> {
         let request = Arc::new(request);
         let mut retries = Retries::default();
+        let guard =
+            |target: &SignedUrl| UnfinishedUpload { client: self, room, id: target.attachment.clone() };
+        let mut unfinished = guard(&target);
         loop {
             let agent = self.shared().access.agent.clone();
             let request = Arc::clone(&request);
             let url = target.clone();
             let error =
                 match detached(move |is_cancelled| Ok(request.send(&agent, &url, is_cancelled))).await? {
-                    Ok(content) => return Ok((target, content)),
+                    Ok(content) => {
+                        unfinished.id.clear();
+                        return Ok((target, content));
+                    }
                     Err(error) => error,
                 };
 
@@ -162,7 +186,9 @@ impl Client {
             let now = UNIX_EPOCH.elapsed().unwrap_or_default();
             retries.reuses_url &= now < Duration::from_millis(target.expires_at);
             if !retries.reuses_url {
+                drop(unfinished);
                 target = sign().await?;
+                unfinished = guard(&target);
             }
         }
     }
