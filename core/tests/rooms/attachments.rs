@@ -1,5 +1,7 @@
 //! Uploads, and the sweeps that remove their objects.
 
+mod unused;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tigerchat_core::chat::Limits;
+use tigerchat_core::types::TenantId;
+use tigerchat_core::wire::chat::{Command, Retain};
 use tigerchat_core::wire::rooms::Capacity;
 
 use super::{capacity, harness, harness_of_release, harness_with, restart_from_checkpoint, team, upgrade};
@@ -86,6 +88,26 @@ fn h51_entries_that_expire_in_an_idle_room_are_trimmed_and_stay_removed() {
     assert_eq!(consumer.rest(harness), ["team trimmed 2"]);
     ada.ok(harness, "room_update", json!({"room": "team", "immutable": true}));
     assert_eq!(Consumer::new(harness).rest(harness), ["team gap 2", "team 2"]);
+}
+
+#[test]
+fn a_shards_first_retention_rule_is_reported_without_a_further_write() {
+    let harness = &mut harness_with(Limits { room_messages: 0, ..Limits::tiny() });
+    let mut server = harness.user(0, "server");
+    // Each command also cuts a few rooms, beginning with the first.
+    for number in 0..8 {
+        server.ok(harness, "room_open", json!({"room": format!("other-{number}")}));
+    }
+    team(harness).0.send_many(harness, "team", "text", 3);
+    let mut consumer = Consumer::new(harness);
+    consumer.rest(harness);
+
+    let retain =
+        Retain { tenant: TenantId(1), room: "team", user: "operator", messages: Some(1), age_s: None };
+    harness.cluster.register();
+    assert_eq!(harness.cluster.request(&[Command::Retain(retain)]).unwrap()[0].error, None);
+    harness.pass(1_000);
+    assert_eq!(consumer.rest(harness), ["team trimmed 4"]);
 }
 
 #[test]

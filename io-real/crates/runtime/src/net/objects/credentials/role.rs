@@ -4,7 +4,7 @@
 
 use std::io::Read as _;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use percent_encoding::utf8_percent_encode;
 use serde_json::Value;
@@ -133,10 +133,10 @@ impl Role {
             Some(value.trim().to_owned())
         };
 
-        let end: jiff::Timestamp = field("Expiration")?.parse().ok()?;
+        let end = humantime::parse_rfc3339_weak(field("Expiration")?.trim_end_matches("+00:00")).ok()?;
         let token = if is_xml { "SessionToken" } else { "Token" };
         let key = AccessKey::of(["AccessKeyId", "SecretAccessKey", token].map(field))?;
-        Some(AccessKey { end_s: Some(end.as_second().try_into().ok()?), ..key })
+        Some(AccessKey { end_s: Some(end.duration_since(UNIX_EPOCH).ok()?.as_secs()), ..key })
     }
 }
 
