@@ -53,24 +53,16 @@ pub(super) async fn page(
 ) -> Result<String, Refusal> {
     let snapshot =
         tenant.snapshot().ok_or_else(|| Kind::SearchUnavailable.because("the index is being built"))?;
-    let rules = snapshot.rules.clone();
     let Request { mut scan, limit, offsets, .. } = request;
     let (mut access, mut hits) =
         (Access::of(&tenant.link, caller, scan.rooms.clone()).await?, Vec::<(Place, Hit)>::new());
     while hits.len() <= limit {
-        let processor = processors.clone().acquire_owned().await.expect("it is never closed");
-        let snapshot = snapshot.clone();
+        let index = snapshot.clone();
         let found;
-        (found, scan, access) = spawn_blocking(move || {
-            let _processor = processor;
-            (
-                snapshot.scan(&scan, CANDIDATES, |room, is_open| access.first_visible(room, is_open)),
-                scan,
-                access,
-            )
+        (found, scan, access) = compute(processors, move || {
+            (index.scan(&scan, CANDIDATES, |room, is_open| access.first_visible(room, is_open)), scan, access)
         })
-        .await
-        .expect("a panic ends the process");
+        .await;
         let found = found.map_err(|error| {
             tracing::error!(tenant = tenant.name, %error, "cannot read the index");
             Kind::SearchUnavailable.because("the search service cannot read its index")
@@ -87,16 +79,26 @@ pub(super) async fn page(
             let batch = Vec::from_iter(batch);
             let reads = batch.iter().map(|it| tenant.link.message(access.user(), &it.room, it.seq));
             let reads = try_join_all(reads).await?;
+
+            let mut entries = Vec::new();
             for (place, read) in batch.into_iter().zip(reads) {
                 match read {
-                    Read::Found(entry) => match hit(&place.room, entry, &scan, &rules, offsets) {
-                        Some(hit) => hits.push((place, hit)),
-                        None => misses += 1,
-                    },
+                    Read::Found(entry) => entries.push((place, entry)),
                     Read::Missing => misses += 1,
                     Read::NoneBefore(first) => access.exclude_before(place.room, first),
                 }
             }
+
+            // Stemming long messages would hold up the event loop, which all tenants share.
+            let count = entries.len();
+            let index = snapshot.clone();
+            let wanted = scan.clone();
+            let check = move |(place, entry): (Place, Entry)| {
+                hit(&place.room, entry, &wanted, &index.rules, offsets).map(|hit| (place, hit))
+            };
+            let passed = compute(processors, || Vec::from_iter(entries.into_iter().filter_map(check))).await;
+            misses += count - passed.len();
+            hits.extend(passed);
         }
         if is_last {
             break;
@@ -105,6 +107,19 @@ pub(super) async fn page(
     let cursor = (hits.len() > limit).then(|| cursor(scan.order, &hits[limit - 1].0));
     let hits = hits.into_iter().take(limit).map(|it| it.1).collect();
     Ok(serde_json::to_string(&Page { hits, cursor }).expect("it is plain data") + "\n")
+}
+
+/// Runs `work` on another thread, once a processor is free.
+async fn compute<T: Send + 'static>(
+    processors: &Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let processor = processors.clone().acquire_owned().await.expect("it is never closed");
+    let run = move || {
+        let _processor = processor;
+        work()
+    };
+    spawn_blocking(run).await.expect("a panic ends the process")
 }
 
 fn hit(room: &Room, entry: Entry, scan: &Scan, rules: &Rules, offsets: Offsets) -> Option<Hit> {
