@@ -7,8 +7,8 @@ use ureq::http::Request;
 
 use super::outbound::{self, Route};
 
-/// The requests of one edge that are in flight at once.
-pub const REQUESTS_MAX: usize = 16;
+/// The requests of one edge that are in flight at once. One tenant has at most half of them.
+pub const REQUESTS_MAX: usize = 32;
 pub const TIMEOUT: Duration = Duration::from_secs(15);
 /// A page has up to 100 messages, each with its text and its highlights.
 const RESPONSE_MAX: u64 = 32 << 20;

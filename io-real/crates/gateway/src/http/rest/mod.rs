@@ -6,6 +6,7 @@
 //! | `paging`, `batch` | `Link` headers, and many messages in one request |
 //! | `events`, `cookie` | server-sent events, and how a browser authenticates for them |
 //! | `search` | requests for the search service |
+//! | `search_shares` | the tenants' shares of those requests |
 //! | `openapi` | the OpenAPI document |
 
 mod batch;
@@ -15,6 +16,7 @@ mod events;
 mod openapi;
 mod paging;
 mod search;
+mod search_shares;
 mod table;
 
 use axum::body::Bytes;

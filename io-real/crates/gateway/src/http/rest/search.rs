@@ -8,12 +8,13 @@ use axum::extract::Request;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse as _, Response};
+use serde_json::Value;
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_runtime::net::search::{REQUESTS_MAX, TIMEOUT};
-use tokio::sync::Semaphore;
+use tigerchat_runtime::net::search::TIMEOUT;
 
 use super::JSON;
 use super::command::{Members, invalid};
+use super::search_shares::SearchSlot;
 use crate::http::api_error::ApiError;
 use crate::http::call::{ACTING, acting_user};
 use crate::http::routes::Caller;
@@ -21,8 +22,6 @@ use crate::monitoring::{SEARCH_FAILS, count_http_refusal};
 use crate::schema;
 
 pub(super) const PATH: &str = "/v1/search";
-
-static THREADS: Semaphore = Semaphore::const_new(REQUESTS_MAX);
 
 pub(super) async fn ask(
     Extension(caller): Extension<Caller>,
@@ -34,7 +33,9 @@ pub(super) async fn ask(
         return Err(invalid("search takes its members in the body, and no parameter"));
     }
     let whoami = Members::new(schema::method("whoami")).with("as", acting_user(&head.headers)?);
-    caller.call(whoami.command(1, &[])?).await?;
+    let identity = caller.call(whoami.command(1, &[])?).await?;
+    let tenant = tenant_in(&identity).ok_or(ErrorCode::Internal)?;
+
     let cause =
         "this edge has no search service: its operator must run tigerchat-search, and set `search.url`";
     let service =
@@ -44,9 +45,9 @@ pub(super) async fn ask(
         headers.extend(head.headers.get(&name).map(|value| (name, value.clone())));
     }
     let _busy = caller.client.activity.busy();
-    let permit = tokio::time::timeout(TIMEOUT, THREADS.acquire()).await.map_err(|_| unavailable())?;
+    let slot = tokio::time::timeout(TIMEOUT, SearchSlot::take(tenant)).await.map_err(|_| unavailable())?;
     let asking = tokio::task::spawn_blocking(move || {
-        let _permit = permit;
+        let _slot = slot;
         service.ask(headers, &body.bytes)
     });
     let answer = asking.await.map_err(|_| unavailable())?;
@@ -67,6 +68,11 @@ pub(super) async fn ask(
 
     let result = answer.map_err(|_| unavailable())??;
     Ok(([(CONTENT_TYPE, JSON)], Bytes::from_owner(caller.hold_response(result, false)?)).into_response())
+}
+
+/// The tenant's id in a reply to `whoami`.
+fn tenant_in(frame: &[u8]) -> Option<u64> {
+    serde_json::from_slice::<Value>(frame).ok()?["whoami"]["tenant"].as_u64()
 }
 
 fn unavailable() -> ApiError {
