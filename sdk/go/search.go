@@ -57,6 +57,8 @@ type SearchQuery struct {
 type SearchPage struct {
 	Hits   []SearchHit `json:"hits"`
 	Cursor string      `json:"cursor"`
+	// Partial means that a shard does not answer, so hits may be missing.
+	Partial bool `json:"partial,omitzero"`
 }
 
 // SearchHit is a message that matches.

@@ -49,6 +49,8 @@ export interface SearchPage {
   hits: SearchHit[];
   /** Absent on the last page. */
   cursor?: string;
+  /** A shard does not answer, so hits may be missing. */
+  partial?: boolean;
 }
 
 /** One page of the messages that match and that the user may read. It fails with `unsupported` if the server has no search service. */

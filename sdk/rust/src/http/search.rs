@@ -83,6 +83,9 @@ pub struct SearchPage {
     pub hits: Vec<SearchHit>,
     /// `None` on the last page.
     pub cursor: Option<String>,
+    /// A shard does not answer, so hits may be missing.
+    #[serde(default)]
+    pub partial: bool,
 }
 
 /// A message that matches.
