@@ -172,6 +172,37 @@ fn rooms_are_merged_by_time_in_pages_that_skip_none() {
 }
 
 #[test]
+fn a_read_with_fail_fast_does_not_wait_for_a_shard_that_is_down() {
+    let harness = &mut harness(&[1, 2, 3]);
+    let mut ada = harness.user(0, "ada");
+    let read = |shard| json!({"room": room(shard, 0), "consistency": "linearizable", "fail_fast": true});
+    create(harness, &mut ada, &room(2, 0));
+    create(harness, &mut ada, &room(3, 0));
+
+    // This read begins before the edge can know of the outage.
+    stop(&mut harness.others[0]);
+    harness.send(0, ada.connection, &json!({"id": 8, "history": read(2)}).to_string());
+    harness.send(0, ada.connection, &json!({"id": 9, "history": {"room": room(2, 0)}}).to_string());
+    harness.pass_in_steps(400, Duration::from_millis(10));
+    let frames = harness.frames(ada.connection).concat();
+    assert!(frames.contains(r#"{"id":8,"error":{"code":12003"#), "{frames}");
+    assert!(!frames.contains(r#"{"id":9,"#), "{frames}");
+
+    for method in ["history", "room_info"] {
+        assert_eq!(ada.error(harness, method, read(2)), "behind");
+        ada.ok(harness, method, read(3));
+    }
+    let page = ada.ok(harness, "rooms", json!({"fail_fast": true}));
+    assert_eq!(column_of(&page["rooms"], "room"), json!([room(3, 0)]));
+    assert_eq!(page["partial"], true);
+
+    (0..3).for_each(|at| harness.others[0].start(at));
+    harness.pass(3_000);
+    harness.frames(ada.connection);
+    ada.ok(harness, "history", read(2));
+}
+
+#[test]
 fn h60_a_shard_that_is_down_makes_rooms_partial_and_holds_up_no_other() {
     let mut harness = harness(&[1, 2, 3]);
     let (mut ada, mut bob) = (harness.user(0, "ada"), harness.user(1, "bob"));

@@ -128,6 +128,8 @@ export interface ReadOptions {
 }
 
 export interface HistoryOptions extends ReadOptions {
+  /** Do not wait for a shard that is down. */
+  fail_fast?: boolean;
   limit?: number;
   thread?: U64Like;
   /** Only messages, each with its latest body and its reactions. */
@@ -513,14 +515,14 @@ interface HandWrittenMethods {
   room_delete: [Write & { idempotency_key?: string }, Op & InRoom & Repeatable & { epoch: U64 }];
   changes: [ChangesQuery & { wait_ms?: number }, ChangePage];
   receipt: [InRoom & ReadOptions & { seq?: U64Like }, SignedReceipt];
-  room_info: [InRoom & ReadOptions, RoomInfo];
+  room_info: [InRoom & ReadOptions & { fail_fast?: boolean }, RoomInfo];
   direct_open: [{ users: string[]; encrypted?: boolean }, Opened & InRoom];
   member_set: [Write & MemberChange & { user: string }, Committed];
   member_remove: [Write & { user: string }, Committed];
   members: [InRoom & PageOptions, Op & { members: Member[]; more: boolean; count: number }];
   /** With `partial`, a shard of the tenant did not answer, and its rooms are missing. `ops` has the position of each that did. */
   rooms: [
-    ReadOptions & { before?: U64Like; limit?: number; hidden?: boolean },
+    ReadOptions & { before?: U64Like; limit?: number; hidden?: boolean; fail_fast?: boolean },
     Op & { rooms: InboxRoom[]; unread: number; mentions?: number; more: boolean; before?: U64; partial?: boolean; ops?: Op[] },
   ];
   read: [InRoom & { seq?: U64Like; thread?: U64Like; epoch?: U64Like }, Op & InRoom & { seq: U64; thread?: U64; unread: number }];

@@ -75,6 +75,9 @@ pub struct RoomsRequest {
     /// Lists the hidden rooms in place of the others.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hidden: Option<bool>,
+    /// Do not wait for a shard that is down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fail_fast: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -166,6 +169,9 @@ pub struct RoomInfoRequest {
     /// The epoch that the room must have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
+    /// Do not wait for a shard that is down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fail_fast: Option<bool>,
 }
 
 /// Settings that are absent stay as they are.
@@ -456,6 +462,9 @@ pub struct HistoryRequest {
     /// The page is around the caller's read marker, which is that of the thread if one is given.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub around_unread: Option<bool>,
+    /// Do not wait for a shard that is down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fail_fast: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]

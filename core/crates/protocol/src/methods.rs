@@ -182,7 +182,7 @@ methods! {
         [room floor floors consistency after limit]
     History         history           Room       Read          ()            (Repeatable)
         [room thread from before around since_time until_time limit current floor floors consistency epoch
-         order after replies around_unread]
+         order after replies around_unread fail_fast]
     Receipt         receipt           Room       Read          ()            (Repeatable)
         [room seq floor floors consistency epoch]
     Edit            edit              Room       Write         ()            (Keyed Queued Conditional)
@@ -202,7 +202,7 @@ methods! {
     RoomDelete      room_delete       Room       Manage        ()            (Keyed LateKey Conditional)
         [room key idempotency_key epoch expect_seq]
     RoomInfo        room_info         Room       Read          ()            (Repeatable)
-        [room floor floors consistency epoch]
+        [room floor floors consistency epoch fail_fast]
     DirectOpen      direct_open       Direct     Write         ()            (Repeatable)
         [users encrypted]
     MemberSet       member_set        Room       ManageOthers  ()            (Keyed Queued Conditional)
@@ -212,7 +212,7 @@ methods! {
     Members         members           Room       Read          ()            (Repeatable)
         [room after limit floor floors consistency]
     Rooms           rooms             Tenant     Any           ()            (Repeatable)
-        [before limit floor floors consistency hidden]
+        [before limit floor floors consistency hidden fail_fast]
     Read            read              Room       Read          ()            (Conditional Repeatable)
         [room seq epoch thread]
     Changes         changes           Tenant     Backend       (Changes)     (Repeatable)

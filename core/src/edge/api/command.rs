@@ -362,6 +362,8 @@ pub(crate) struct Consistency {
     /// Like those of `connect`, for clients that read without connecting first.
     pub(crate) floors: Floors,
     pub(crate) linearizable: bool,
+    /// The read does not wait for a shard that is down.
+    pub(crate) fails_fast: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -195,7 +195,7 @@ pub(super) fn history<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let is_current = members.flag("current")? == Some(true) || omits_replies;
     Ok(Request::History(
         HistoryRange { thread, span, limit, is_current, order, options },
-        consistency(members)?,
+        consistency_with_fail_fast(members)?,
     ))
 }
 
@@ -336,7 +336,7 @@ pub(super) fn room_delete<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
 }
 
 pub(super) fn room_info<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
-    Ok(Request::RoomInfo(consistency(members)?))
+    Ok(Request::RoomInfo(consistency_with_fail_fast(members)?))
 }
 
 pub(super) fn direct_open<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
@@ -389,7 +389,7 @@ pub(super) fn rooms<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     let limit = members.count("limit", ROOMS_PAGE.1)?.unwrap_or(ROOMS_PAGE.0);
     Ok(Request::Rooms(
         InboxRange { before, limit, is_hidden: members.flag("hidden")? == Some(true) },
-        consistency(members)?,
+        consistency_with_fail_fast(members)?,
     ))
 }
 
@@ -458,7 +458,11 @@ fn consistency(members: &dyn Arguments<'_>) -> Result<Consistency, Refusal> {
         Some("linearizable") => true,
         Some(_) => return Err(Refusal::of_member("consistency", "must be local or linearizable")),
     };
-    Ok(Consistency { floors: members.floors()?, linearizable })
+    Ok(Consistency { floors: members.floors()?, linearizable, fails_fast: false })
+}
+
+fn consistency_with_fail_fast(members: &dyn Arguments<'_>) -> Result<Consistency, Refusal> {
+    Ok(Consistency { fails_fast: members.flag("fail_fast")? == Some(true), ..consistency(members)? })
 }
 
 fn cluster(members: &dyn Arguments<'_>) -> Result<Option<ClusterId>, Refusal> {

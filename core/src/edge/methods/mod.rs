@@ -290,6 +290,7 @@ impl<'a> Call<'a> {
         });
         NewRead {
             linearizable: read.linearizable || is_doubtful || own.is_unknown(shard),
+            fails_fast: read.fails_fast,
             ..NewRead::new(purpose, question, floor).by(self.user)
         }
     }

@@ -198,7 +198,7 @@ impl Edge {
         let gather = Some(self.gathers.next_number());
         let pending = shards.into_iter().filter(|shard| ask(self, *shard, gather).is_ok()).count();
         let client = self.connections.get_mut(&to.connection).filter(|_| pending > 0);
-        client.ok_or(ErrorCode::Overloaded)?.begin_read();
+        client.ok_or(if read.fails_fast { ErrorCode::Behind } else { ErrorCode::Overloaded })?.begin_read();
         self.gathers.start(&self.env, to, user.clone(), range.limit, pending);
         Ok(())
     }

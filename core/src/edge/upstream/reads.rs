@@ -71,6 +71,8 @@ pub(crate) struct NewRead<'a> {
     /// The op that the answer must include.
     pub(crate) floor: u64,
     pub(crate) linearizable: bool,
+    /// The read ends with `Behind` as soon as the shard counts as down.
+    pub(crate) fails_fast: bool,
     /// The user whose rights the shard checks.
     pub(crate) asker: Option<Asker<'a>>,
     /// The tenant and the user's bucket, whose shares of the slots it counts against.
@@ -91,6 +93,7 @@ impl<'a> NewRead<'a> {
             question,
             floor,
             linearizable,
+            fails_fast: false,
             asker,
             payer: None,
             connection,
@@ -152,6 +155,7 @@ pub(crate) struct Read {
     floor: u64,
     /// The answer must include everything committed when the read started, not only the replica's local state.
     linearizable: bool,
+    fails_fast: bool,
     confirmation: Confirmation,
     is_in_window: bool,
     /// Its last answer came before that of an earlier command for the same message.
@@ -340,9 +344,18 @@ fn is_negative(error: ErrorCode) -> bool {
 }
 
 impl Upstream {
+    /// Whether the primary has lost its quorum, or has been silent for longer than a failover takes.
+    fn is_down(&self, env: &Env) -> bool {
+        let limit = env.timeouts.primary_silent;
+        self.age(env.now.mono) >= limit && !self.session.has_answered(env.now.mono, limit)
+    }
+
     /// Starts a read. Fails with `Overloaded` if there is no free slot or buffer.
     pub(crate) fn ask(&mut self, env: &mut Env, read: NewRead<'_>) -> Result<(), ErrorCode> {
         let NewRead { purpose, question, floor, linearizable, asker, connection, held, replica, .. } = read;
+        if read.fails_fast && self.is_down(env) {
+            return Err(ErrorCode::Behind);
+        }
         if !self.reads.has_slot(purpose, read.payer) {
             return Err(ErrorCode::Overloaded);
         }
@@ -388,6 +401,7 @@ impl Upstream {
             floor,
             linearizable,
             confirmation: if is_confirmed { Confirmation::Given } else { Confirmation::Missing },
+            fails_fast: read.fails_fast,
             is_in_window: purpose.is_windowed(),
             has_overtaken: false,
             split: match (question, purpose) {
@@ -461,7 +475,7 @@ impl Upstream {
         let now = env.now.mono;
         for at in 0..self.reads.list.len() {
             let age = now.since(self.reads.list[at].since);
-            if age >= env.timeouts.read {
+            if age >= env.timeouts.read || (self.reads.list[at].fails_fast && self.is_down(env)) {
                 return Some(self.reads.remove(at));
             }
             if age >= WINDOW_TIMEOUT {
@@ -547,6 +561,7 @@ mod tests {
             number: 0,
             floor: 0,
             linearizable: false,
+            fails_fast: false,
             confirmation: Confirmation::Missing,
             is_in_window: false,
             has_overtaken: false,

@@ -292,6 +292,8 @@ pub struct RoomsRequest {
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "5")]
     pub hidden: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "6")]
+    pub fail_fast: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomOpenRequest {
@@ -353,6 +355,8 @@ pub struct RoomInfoRequest {
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "14")]
     pub epoch: ::core::option::Option<u64>,
+    #[prost(bool, optional, tag = "15")]
+    pub fail_fast: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoomUpdateRequest {
@@ -561,6 +565,8 @@ pub struct HistoryRequest {
     pub replies: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "61")]
     pub around_unread: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "62")]
+    pub fail_fast: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadRequest {
@@ -2031,12 +2037,12 @@ source!(PingRequest:);
 source!(WhoamiRequest:);
 source!(StatusRequest:);
 source!(RevokeRequest: user all key idempotency_key);
-source!(RoomsRequest: before limit floors consistency hidden);
+source!(RoomsRequest: before limit floors consistency hidden fail_fast);
 source!(RoomOpenRequest: room);
 source!(RoomCreateRequest: room key idempotency_key kind members title meta slow_mode retain_bytes retain_until_read immutable regions encrypted skip_blocked);
 source!(NewMember: user role);
 source!(DirectOpenRequest: users encrypted);
-source!(RoomInfoRequest: room floors consistency epoch);
+source!(RoomInfoRequest: room floors consistency epoch fail_fast);
 source!(RoomUpdateRequest: room key idempotency_key title meta slow_mode retain_bytes retain_until_read immutable kind epoch expect_seq detach home regions);
 source!(RoomDeleteRequest: room key idempotency_key epoch expect_seq);
 source!(MembersRequest: room after limit floors consistency);
@@ -2046,7 +2052,7 @@ source!(PublishRequest: room key idempotency_key body parent expect_seq epoch me
 source!(EditRequest: room key idempotency_key seq body epoch expect_seq mentions basis);
 source!(EraseRequest: room key idempotency_key seq epoch expect_seq);
 source!(ReactRequest: room key idempotency_key seq emoji remove epoch expect_seq);
-source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency epoch order after replies around_unread);
+source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency epoch order after replies around_unread fail_fast);
 source!(ReadRequest: room seq epoch thread);
 source!(PresenceRequest: room after limit floors consistency);
 source!(ReceiptRequest: room seq floors consistency epoch);

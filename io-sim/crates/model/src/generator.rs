@@ -324,6 +324,8 @@ impl Generator {
             "consistency" => {
                 self.percent(40).then(|| self.pick(&["linearizable", "linearizable", "local"]).into())
             }
+            // It depends on another field's sample, so that recorded seeds keep their commands.
+            "fail_fast" => (call.text("consistency") == "local").then(|| true.into()),
             "token" => {
                 call.new_token = Some(self.new_token(context));
                 None

@@ -47,6 +47,8 @@ type RoomsRequest struct {
 	Consistency *string `json:"consistency,omitzero"`
 	// Lists the hidden rooms in place of the others.
 	Hidden *bool `json:"hidden,omitzero"`
+	// Do not wait for a shard that is down.
+	FailFast *bool `json:"fail_fast,omitzero"`
 }
 
 type RoomOpenRequest struct {
@@ -104,6 +106,8 @@ type RoomInfoRequest struct {
 	Consistency *string `json:"consistency,omitzero"`
 	// The epoch that the room must have.
 	Epoch *uint64 `json:"epoch,string,omitzero"`
+	// Do not wait for a shard that is down.
+	FailFast *bool `json:"fail_fast,omitzero"`
 }
 
 // Settings that are absent stay as they are.
@@ -293,6 +297,8 @@ type HistoryRequest struct {
 	Replies *bool `json:"replies,omitzero"`
 	// The page is around the caller's read marker, which is that of the thread if one is given.
 	AroundUnread *bool `json:"around_unread,omitzero"`
+	// Do not wait for a shard that is down.
+	FailFast *bool `json:"fail_fast,omitzero"`
 }
 
 type ReadRequest struct {

@@ -119,6 +119,8 @@ export interface RoomsRequest {
   consistency?: string;
   /** Lists the hidden rooms in place of the others. */
   hidden?: boolean;
+  /** Do not wait for a shard that is down. */
+  fail_fast?: boolean;
 }
 
 export interface RoomOpenRequest {
@@ -176,6 +178,8 @@ export interface RoomInfoRequest {
   consistency?: string;
   /** The epoch that the room must have. */
   epoch?: U64Like;
+  /** Do not wait for a shard that is down. */
+  fail_fast?: boolean;
 }
 
 /** Settings that are absent stay as they are. */
@@ -365,6 +369,8 @@ export interface HistoryRequest {
   replies?: boolean;
   /** The page is around the caller's read marker, which is that of the thread if one is given. */
   around_unread?: boolean;
+  /** Do not wait for a shard that is down. */
+  fail_fast?: boolean;
 }
 
 export interface ReadRequest {

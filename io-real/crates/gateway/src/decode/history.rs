@@ -28,8 +28,10 @@ pub fn command(room: &str, query: &str) -> Result<String, Invalid> {
             ("consistency", "local" | "linearizable") | ("order", "arrival" | "merged") => {
                 format!("\"{value}\"")
             }
-            ("current" | "replies" | "around_unread", "true" | "false") => value.to_string(),
-            ("current" | "replies" | "around_unread", _) => return Err(invalid("true or false")),
+            ("current" | "replies" | "around_unread" | "fail_fast", "true" | "false") => value.to_string(),
+            ("current" | "replies" | "around_unread" | "fail_fast", _) => {
+                return Err(invalid("true or false"));
+            }
             ("order", _) => return Err(invalid("arrival or merged")),
             ("as", _) => serde_json::to_string(&value).expect("a string"),
             ("consistency", _) => return Err(invalid("local or linearizable")),
