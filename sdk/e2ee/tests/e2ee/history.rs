@@ -351,3 +351,20 @@ fn an_erasure_replaces_its_piece_and_keeps_the_other_texts() {
     let new = recover(&mut bed);
     assert_eq!(bed.read(new, ROOM), ["kept"]);
 }
+
+#[test]
+fn a_linked_device_reports_the_end_of_its_history_only_once_the_texts_are_stored() {
+    let mut bed = team(ModelCrypto::new(1));
+    bed.send(ADA, ROOM, "early");
+    let (new, code) = show_code(&mut bed);
+    bed.run(BOB, Command::Link(code)).unwrap();
+    bed.stop(ADA);
+    bed.stop(BOB);
+
+    bed.open(new).unwrap();
+    let is_end = |it: &Event| matches!(it, Event::HistoryChanged { status } if !status.receiving);
+    while !bed.apps[new].events.iter().any(is_end) {
+        assert!(bed.step(), "the history needs no pause");
+    }
+    assert_eq!(bed.read(new, ROOM), ["early"]);
+}

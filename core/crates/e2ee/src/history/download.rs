@@ -26,6 +26,8 @@ pub(super) struct Download {
     last: u64,
     rooms: BTreeSet<String>,
     deadline: u64,
+    /// It has the last piece of a link.
+    is_final: bool,
 }
 
 impl Vault {
@@ -107,6 +109,7 @@ impl Vault {
             }
 
             self.state.cursor = download.last;
+            self.state.is_complete |= download.is_final;
             self.pass.download = None;
         }
 
@@ -125,10 +128,11 @@ impl Vault {
             return self.end_pass(cx, Some(Cause::Unanswered.into()));
         };
 
-        let mut download = Download { last, rooms: BTreeSet::new(), deadline: cx.now + ROOM_TIMEOUT };
+        let mut download =
+            Download { last, rooms: BTreeSet::new(), deadline: cx.now + ROOM_TIMEOUT, is_final: false };
         for entry in entries {
             if let Some(piece) =
-                self.index_entry(cx, entry).filter(|it| !self.state.skipped.contains(&it.room))
+                self.index_entry(cx, entry, &mut download).filter(|it| !self.state.skipped.contains(&it.room))
             {
                 let room = rooms
                     .entry(piece.room.clone())
@@ -142,7 +146,12 @@ impl Vault {
     }
 
     /// Returns the entry's piece if it is to be imported.
-    fn index_entry(&mut self, cx: &Context<impl Crypto>, entry: &Value) -> Option<Piece> {
+    fn index_entry(
+        &mut self,
+        cx: &Context<impl Crypto>,
+        entry: &Value,
+        download: &mut Download,
+    ) -> Option<Piece> {
         let seq = entry.number("seq");
         if entry["kind"] == ERASURE {
             self.forget_piece(entry["body"].number("erased"));
@@ -153,7 +162,7 @@ impl Vault {
 
         let piece = Piece::decrypt(&cx.crypto, &self.state.secret, &entry["body"])?;
         let Some(indexed) = Indexed::new(seq, &piece, false) else {
-            self.state.is_complete = true;
+            download.is_final = true;
             return None;
         };
         if self.is_writer() {
