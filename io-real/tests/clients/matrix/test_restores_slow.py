@@ -45,7 +45,7 @@ def test_a_database_is_rebuilt_and_nothing_is_removed_or_repeated(site, tmp_path
     mia = add_member(site, room, there)
     data = site.bridge.folder / "data"
     site.bridge.kill()
-    shutil.copytree(data, tmp_path / "copy")
+    shutil.copytree(data, tmp_path / "copy", ignore=shutil.ignore_patterns("*.sock"))
     site.bridge.start()
 
     of_ada = publish(site, room, {"text": "of ada"})

@@ -18,7 +18,7 @@ use crate::matrix::{Change, Request};
 use crate::outbound::{erasures, notice_body, sending};
 use crate::output::Report;
 use crate::owed::{expiry, redactions};
-use crate::recovery::registry;
+use crate::recovery::{registry, unplaced};
 use crate::shared::Shared;
 use crate::store::ordered;
 
@@ -53,6 +53,7 @@ pub(crate) async fn step(cx: &Context) -> Result<Next> {
         }
         Some(Ending::Redacting) if redact_last(cx).await? => return Ok(Next::Continue),
         Some(Ending::Redacting) => {
+            unplaced::redact_with_room(cx).await?;
             let is_created = cx.record().is_created;
             leave(cx, is_created).await?;
             Ending::Left

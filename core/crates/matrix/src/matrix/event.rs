@@ -4,7 +4,7 @@ use alloc::string::String;
 
 use serde_json::Value;
 
-use super::MEMBER_EVENT;
+use super::{MEMBER_EVENT, REDACTION_EVENT};
 
 const ID_MAX: usize = 255;
 
@@ -34,6 +34,11 @@ impl Event {
 
     pub(crate) fn state_key(&self) -> Option<&str> {
         self.json["state_key"].as_str()
+    }
+
+    /// Whether it is neither state nor a redaction.
+    pub(crate) fn is_content(&self) -> bool {
+        self.state_key().is_none() && self.kind != REDACTION_EVENT
     }
 
     /// Unix milliseconds, on its sender's server.

@@ -54,10 +54,8 @@ pub(super) async fn update_names(cx: &Context, users: &[String]) -> Result {
         let Some(ghost) = cx.names.ghost(&user) else { continue };
         let known = ghosts.get(&user);
         let wanted = digest(&[&name]);
-        if known.is_none() {
-            register(cx, &ghost).await?;
-        }
         if known != Some(wanted) {
+            register(cx, &ghost).await?;
             let is_set =
                 unless_refused(cx.execute(Request::SetName { sender: ghost, name }).await)?.is_some();
             // The removal of a deleted user's name stays due.

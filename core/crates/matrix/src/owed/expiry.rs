@@ -12,6 +12,7 @@ use crate::keys::digest;
 use crate::links::{Context, Link};
 use crate::outbound::erasures;
 use crate::output::Direction;
+use crate::recovery::unplaced;
 use crate::scheduler::Task;
 use crate::shared::Shared;
 use crate::store::{Table, ordered};
@@ -43,7 +44,8 @@ pub(crate) fn set_redacting(shared: &Shared, room: &str, redacts: bool) -> Resul
 
 /// Handles some of the entries before `first`, and returns whether that was all.
 pub(crate) async fn advance(cx: &Context, first: u64) -> Result<bool> {
-    let end = first.min(cx.record().next);
+    // A rebuild maps entries before the link reaches them.
+    let end = first.min(cx.record().next.max(cx.record().recovery.last_sent + 1));
     let counts = cx.table::<u64>("counts");
     let position = counts.get(POSITION).unwrap_or(1);
     if position == end {
@@ -98,6 +100,7 @@ pub(crate) async fn erase_users(cx: &Context) -> Result {
             }
             entries.delete(&key);
         }
+        unplaced::redact_of_user(cx, &user).await?;
         orders.delete(&user);
     }
     Ok(())

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::failure::{Code, Result, unless_refused};
 use crate::links::Context;
 use crate::matrix::event::Event;
-use crate::matrix::{MEMBER_EVENT, Request, Timeline};
+use crate::matrix::{MEMBER_EVENT, REDACTION_EVENT, Request, Timeline};
 use crate::output::Direction;
 use crate::scheduler::Task;
 use crate::shared::Port;
@@ -78,24 +78,30 @@ pub(crate) async fn send_guarded(port: &Port, request: Request) -> Result<String
 
 fn note_response(cx: &Context, request: Request, body: &str) {
     match request {
+        Request::Send { room, kind: REDACTION_EVENT, content, .. } => {
+            let event = content["redacts"].as_str().expect("the bridge has written it").into();
+            note_redacted(cx, Anchor { room, event });
+        }
         Request::Send { room, .. } => {
             let body: Value = serde_json::from_str(body).unwrap_or_default();
             if let Some(event) = body["event_id"].as_str() {
                 anchors(cx).put(SENT, &Anchor { room, event: event.into() });
             }
         }
-        Request::Redact { room, event, .. } => {
-            cx.table("redactions").put(&event, &true);
-            // A redaction that the homeserver accepts and never applies must not start one recovery after another.
-            if !cx.record().recovery.is_homeserver_behind {
-                anchors(cx).put(REDACTED, &Anchor { room, event });
-            }
-            cx.wake_direction(Direction::FromMatrix);
-        }
+        Request::Redact { room, event, .. } => note_redacted(cx, Anchor { room, event }),
         // The response names no event, so the timeline is read.
         Request::Member { .. } => cx.wake_direction(Direction::FromMatrix),
         _ => {}
     }
+}
+
+fn note_redacted(cx: &Context, target: Anchor) {
+    cx.table("redactions").put(&target.event, &true);
+    // A redaction that the homeserver accepts and never applies must not start one recovery after another.
+    if !cx.record().recovery.is_homeserver_behind {
+        anchors(cx).put(REDACTED, &target);
+    }
+    cx.wake_direction(Direction::FromMatrix);
 }
 
 async fn confirm(cx: &Context) -> Result {
@@ -136,7 +142,8 @@ fn begin_recovery(cx: &Context) {
     cx.update(|it| it.recovery.is_homeserver_behind = true);
     cx.add_notice("The bridge's homeserver has lost some events of this room. They are not copied again.");
 
-    // Their display names may be older too.
+    // The ghosts may have older names, or be missing.
+    cx.profiles_read.take();
     let ghosts = cx.tables.table::<u64>("ghosts");
     for (user, _) in ghosts.from("", usize::MAX).into_iter().filter(|it| it.1 != 0) {
         ghosts.put(&user, &0);

@@ -7,13 +7,13 @@ use serde_json::json;
 use tigerchat_protocol::errors::ErrorCode;
 
 use super::entries::{NANOSECONDS_PER_MS, disregard, entry_for, mapping_for};
-use super::{Horizon, Survey};
+use super::{Horizon, Survey, unplaced};
 use crate::chat::{EDIT, Entry, MESSAGE, REACTION, number_in, unless_denied};
 use crate::failure::Result;
 use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
 use crate::matrix::event::Event;
-use crate::matrix::{MESSAGE_EVENT, REACTION_EVENT, Timeline};
+use crate::matrix::{MESSAGE_EVENT, REACTION_EVENT, REDACTION_EVENT, Timeline};
 use crate::media;
 use crate::outbound::sending::{self, MARK};
 
@@ -71,10 +71,10 @@ async fn match_event(cx: &Context, survey: &mut Survey, event: &Event, entries: 
 }
 
 fn match_carried(cx: &Context, survey: &mut Survey, event: &Event) {
-    let Some(found) = entry_for(cx, event) else { return };
+    let Some(found) = entry_for(cx, event) else { return unplaced::note(cx, survey, event) };
     survey.horizon = Some(Horizon { event: event.id.clone(), time: found.time });
 
-    if let Some(target) = event.redacts().filter(|_| event.kind == "m.room.redaction") {
+    if let Some(target) = event.redacts().filter(|_| event.kind == REDACTION_EVENT) {
         if let Some((seq, mapping)) = cx.mapping_of(target) {
             cx.retire(seq, mapping.sender == event.sender);
         }

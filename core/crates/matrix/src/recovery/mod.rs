@@ -7,6 +7,7 @@ pub(crate) mod entries;
 mod events;
 pub(crate) mod registry;
 mod resumption;
+pub(crate) mod unplaced;
 
 use alloc::string::String;
 

@@ -4,8 +4,8 @@
 
 use super::{Survey, anchors};
 use crate::failure::Result;
+use crate::links::Context;
 use crate::links::mappings::SEEN_FOR;
-use crate::links::{Context, Ending};
 use crate::matrix::Timeline;
 use crate::matrix::event::Event;
 use crate::matrix::state::TOMBSTONE_EVENT;
@@ -19,7 +19,7 @@ pub(super) async fn pass_page(cx: &Context, survey: &mut Survey, page: &Timeline
 
     let room = survey.matrix_room(cx);
     for event in page.events.iter().flatten() {
-        if event.redacted_by().is_none() && is_redaction_due(cx, survey, event) {
+        if event.redacted_by().is_none() && is_redaction_lost(cx, event) {
             redactions::redact(cx, &room, &event.id, &event.sender).await?;
         }
     }
@@ -55,22 +55,9 @@ fn set_position(cx: &Context, survey: &Survey) {
     });
 }
 
-fn is_redaction_due(cx: &Context, survey: &Survey, event: &Event) -> bool {
-    let mapping = cx.mapping_of(&event.id).map(|it| it.1);
-    let record = cx.record();
-
-    // The deletion has taken the keys with it, and it concerns every message in a created room.
-    let is_deleted = survey.is_room_gone && record.ending != Some(Ending::Unlinked) && record.is_created;
-    if is_deleted && mapping.is_none() && is_content(event) && !cx.names.is_ours(&event.sender) {
-        return true;
-    }
-
-    let was_redacted = mapping.is_some_and(|it| it.is_redacted && it.event == event.id);
-    record.recovery.is_homeserver_behind && (was_redacted || anchors::was_redacted(cx, &event.id))
-}
-
-fn is_content(event: &Event) -> bool {
-    event.state_key().is_none() && event.kind != "m.room.redaction"
+fn is_redaction_lost(cx: &Context, event: &Event) -> bool {
+    let was_redacted = cx.mapping_of(&event.id).is_some_and(|(_, it)| it.is_redacted && it.event == event.id);
+    cx.record().recovery.is_homeserver_behind && (was_redacted || anchors::was_redacted(cx, &event.id))
 }
 
 /// Whether it is older than the link, or than the list of handled events.
@@ -85,7 +72,7 @@ fn was_handled(cx: &Context, survey: &Survey, event: &Event) -> bool {
     if !cx.record().recovery.is_database_behind || event.kind == TOMBSTONE_EVENT {
         return false;
     }
-    if is_content(event) && event.time() <= survey.expired_until {
+    if event.is_content() && event.time() <= survey.expired_until {
         return true;
     }
 

@@ -1,0 +1,63 @@
+//! The events of Matrix users that a rebuild cannot map, because their entries have expired or their room is deleted.
+//! They are listed by sender, so that the deletion of that user or of the room still reaches them.
+
+use alloc::format;
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
+
+use super::Survey;
+use crate::failure::Result;
+use crate::keys::digest;
+use crate::links::Context;
+use crate::matrix::event::Event;
+use crate::owed::{redactions, users};
+use crate::store::{Table, ordered};
+
+const UNPLACED: &str = "unplaced";
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Unplaced {
+    room: String,
+    event: String,
+    sender: String,
+}
+
+fn of_user<'a>(cx: &'a Context, user: &str) -> Table<'a, Unplaced> {
+    cx.table(&format!("{UNPLACED}/{}", ordered(digest(&[user]))))
+}
+
+/// Takes a Matrix user's event for which the survey has found no entry.
+pub(super) fn note(cx: &Context, survey: &Survey, event: &Event) {
+    let may_have_crossed =
+        survey.is_room_gone || (cx.record().since_event..=survey.expired_until).contains(&event.time());
+    if !may_have_crossed
+        || !event.is_content()
+        || event.redacted_by().is_some()
+        || cx.mapping_of(&event.id).is_some()
+    {
+        return;
+    }
+
+    let row =
+        Unplaced { room: survey.matrix_room(cx), event: event.id.clone(), sender: event.sender.clone() };
+    of_user(cx, &event.sender).put(&event.id, &row);
+    users::note(cx, &event.sender);
+}
+
+pub(crate) async fn redact_of_user(cx: &Context, user: &str) -> Result {
+    redact(cx, of_user(cx, user)).await
+}
+
+/// An existing Matrix room keeps what its own users have written.
+pub(crate) async fn redact_with_room(cx: &Context) -> Result {
+    if cx.record().is_created { redact(cx, cx.table(UNPLACED)).await } else { Ok(()) }
+}
+
+async fn redact(cx: &Context, rows: Table<'_, Unplaced>) -> Result {
+    while let Some((key, Unplaced { room, event, sender })) = rows.first() {
+        redactions::redact(cx, &room, &event, &sender).await?;
+        rows.delete(&key);
+    }
+    Ok(())
+}
