@@ -87,21 +87,46 @@ func (a API) Upload(ctx context.Context, room string, file File) (Attachment, er
 			request.Body = io.NopCloser(&meter{ctx: ctx, reader: content, total: size, report: file.Progress})
 		}
 	}
-	return a.put(ctx, stored, sign, prepare)
+	return a.put(ctx, room, stored, sign, prepare)
 }
 
 // put fills a new object, and returns file with that object's id.
-func (a API) put(ctx context.Context, file Attachment, sign func() (SignedURL, error), prepare func(*http.Request)) (Attachment, error) {
+func (a API) put(ctx context.Context, room string, file Attachment, sign func() (SignedURL, error), prepare func(*http.Request)) (Attachment, error) {
 	target, err := sign()
 	if err != nil {
 		return Attachment{}, err
 	}
-	request := storeRequest{method: http.MethodPut, target: target, sign: sign, prepare: prepare, limit: putResponseMax}
+	request := storeRequest{method: http.MethodPut, target: target, prepare: prepare, limit: putResponseMax}
+	request.sign = func() (SignedURL, error) {
+		a.abandonUpload(ctx, room, request.target.Attachment)
+		return sign()
+	}
 	if _, err := a.transfer(ctx, &request); err != nil {
+		go a.abandonUpload(context.WithoutCancel(ctx), room, request.target.Attachment)
 		return Attachment{}, err
 	}
 	file.ID = request.target.Attachment
 	return file, nil
+}
+
+// abandonUpload cancels an upload whose transfer has not finished. If that fails, as on an older server, the upload expires.
+func (a API) abandonUpload(ctx context.Context, room, id string) {
+	if id == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, transferPausesMax)
+	defer cancel()
+	_ = a.CancelUpload(ctx, room, Attachment{ID: id})
+}
+
+// CancelUpload ends an upload that will not be sent, and its preview, so that they stop counting against the user's
+// limits. It needs [FeatureContent].
+func (a API) CancelUpload(ctx context.Context, room string, file Attachment) error {
+	_, err := invoke[Commit](ctx, a, "upload_cancel", object{"room": room, "attachment": file.ID})
+	if err != nil || file.Preview == nil {
+		return err
+	}
+	return a.CancelUpload(ctx, room, *file.Preview)
 }
 
 // Forward has the store copy a file of the message seq, and its preview, for toRoom. The result is like that of
@@ -115,7 +140,7 @@ func (a API) Forward(ctx context.Context, room string, seq uint64, file Attachme
 		file.Preview = &preview
 	}
 	fields := object{"room": toRoom, "from_room": room, "from_seq": seq, "attachment": file.ID}
-	return a.put(ctx, file, func() (SignedURL, error) { return invoke[SignedURL](ctx, a, "forward", fields) }, nil)
+	return a.put(ctx, toRoom, file, func() (SignedURL, error) { return invoke[SignedURL](ctx, a, "forward", fields) }, nil)
 }
 
 // RemoveAttachment removes a file and its preview from one's own message, or as a moderator from anyone's. Readers get

@@ -7,7 +7,7 @@ import { createServer } from "node:http";
 import { buffer } from "node:stream/consumers";
 import { after, test } from "node:test";
 import { Client } from "tigerchat";
-import { attachmentsOf, download, downloadUrl, forward, removeAttachment, upload, withAttachments } from "tigerchat/attachments";
+import { attachmentsOf, cancelUpload, download, downloadUrl, forward, removeAttachment, upload, withAttachments } from "tigerchat/attachments";
 import { search } from "tigerchat/search";
 import { Admin } from "tigerchat/server";
 import { cacheOf } from "../dist/attachments/cache.js";
@@ -158,6 +158,25 @@ test("a file that is forwarded to another shard outlives its first room", async 
   await ada.publish(second, "see", { attachments: [copy] });
   await ada.roomDelete(first);
   assert.equal(await (await download(ada, second, copy)).text(), "original");
+});
+
+test("a cancelled upload and an aborted one cannot be published", async (t) => {
+  const ada = connect(t, "demo:ada");
+  const file = await upload(ada, "general", new Blob(["text"]));
+  await cancelUpload(ada, "general", file);
+
+  const ids = [file.id];
+  const controller = new AbortController();
+  const call = async (method, params) => {
+    const reply = await ada.call(method, params);
+    if (method === "upload") ids.push(reply.attachment);
+    controller.abort();
+    return reply;
+  };
+  await assert.rejects(upload({ call }, "general", new Blob(["text"]), { signal: controller.signal }));
+
+  assert.equal(ids.length, 2);
+  for (const id of ids) await assert.rejects(ada.publish("general", "see", { attachments: [{ ...file, id }] }), { reason: "attachment_unknown" });
 });
 
 test("a forward transfers the file if the server cannot copy", async (t) => {

@@ -64,6 +64,18 @@ func TestAForwardedPictureOutlivesItsRemovedOriginal(t *testing.T) {
 	})
 }
 
+func TestACancelledUploadCannotBePublished(t *testing.T) {
+	scenario(t, func(ctx context.Context, room string) {
+		ada := dial(ctx, t, as("ada"))
+		must(ada.OpenRoom(ctx, room))
+		file := must(ada.Upload(ctx, room, tigerchat.File{Content: strings.NewReader("text")}))
+		equal(t, ada.CancelUpload(ctx, room, file))(nil)
+
+		_, err := ada.Publish(ctx, room, "look", tigerchat.Attach(file))
+		equal(t, errors.Is(err, tigerchat.ErrAttachmentUnknown))(true)
+	})
+}
+
 func TestReactionsHaveTheirUsers(t *testing.T) {
 	scenario(t, func(ctx context.Context, room string) {
 		ada := dial(ctx, t, as("ada"))

@@ -54,9 +54,34 @@ async function store(client: Caller, room: string, blob: Blob, options: UploadOp
   const { size } = blob;
   const type = options.type || blob.type || UNKNOWN_TYPE;
   const sha256 = await digest(blob);
+  const sign = () => client.call("upload", { room, size, sha256, content_type: type }, { signal });
   // Without a type, the request gets no header that was not signed.
-  const { attachment } = await put(() => client.call("upload", { room, size, sha256, content_type: type }, { signal }), blob.slice(), options);
+  const { attachment } = await fill(client, room, sign, (renew) => put(renew, blob.slice(), options));
   return { id: attachment, name, type, size, sha256 };
+}
+
+/** Runs a transfer, and cancels each upload that it leaves unfinished. If that fails, as on an older server, the upload expires. */
+async function fill<T extends { attachment: string }>(client: Caller, room: string, sign: () => Promise<T>, transfer: (sign: () => Promise<T>) => Promise<T>): Promise<T> {
+  let target: T | undefined;
+  const cancel = (): void => {
+    if (target) cancelUpload(client, room, { id: target.attachment }).catch(() => {});
+  };
+
+  try {
+    return await transfer(async () => {
+      cancel();
+      return (target = await sign());
+    });
+  } catch (error) {
+    cancel();
+    throw error;
+  }
+}
+
+/** Ends an upload that will not be sent, and its preview, so that they stop counting against the user's limits. */
+export async function cancelUpload(client: Caller, room: string, { id, preview }: Pick<Attachment, "id" | "preview">): Promise<void> {
+  await client.call("upload_cancel", { room, attachment: id });
+  if (preview) await cancelUpload(client, room, preview);
 }
 
 /**
@@ -105,7 +130,7 @@ export async function forward(
   const copyOf = async (file: Attachment): Promise<Attachment> => {
     const params = { room: toRoom, from_room: from.room, from_seq: from.seq, attachment: plain(file).id };
     try {
-      const target = await copy(() => client.call("forward", params, { signal }), { signal, retryMs: COPY_RETRY_MS });
+      const target = await fill(client, toRoom, () => client.call("forward", params, { signal }), (sign) => copy(sign, { signal, retryMs: COPY_RETRY_MS }));
       return { ...file, id: target.attachment };
     } catch (error) {
       if (!NO_COPY.has((error as { reason?: unknown } | undefined)?.reason)) throw error;

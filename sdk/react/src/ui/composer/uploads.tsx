@@ -1,6 +1,6 @@
 // The files of the next message: chosen, pasted or dropped, each with its progress.
 import { type DOMAttributes, type ReactElement, type SyntheticEvent, useRef } from "react";
-import { upload, type UploadOptions } from "tigerchat/attachments";
+import { cancelUpload, upload, type UploadOptions } from "tigerchat/attachments";
 import { Icon, IconButton } from "../base/buttons.js";
 import { useUi } from "../context.js";
 import { useScope } from "../rooms/scope.js";
@@ -21,7 +21,10 @@ function useAddFiles(draft: Draft): (files: Iterable<File>, replaced?: Upload) =
     const stopWatching = client.on("state", ({ status }) => status === "closed" && item.controller.abort());
 
     try {
-      draft.setUpload(item.id, { attachment: await (source.encryption?.upload(room, file, options) ?? upload(client, room, file, options)) });
+      const attachment = await (source.encryption?.upload(room, file, options) ?? upload(client, room, file, options));
+      draft.setUpload(item.id, { attachment });
+      // A file that leaves the draft unsent must not count against the user's limits.
+      signal.onabort = () => cancelUpload(client, room, attachment).catch(() => {});
     } catch (error) {
       // The file stays, because a pasted picture or a new photo may have no other copy.
       draft.setUpload(item.id, { error: error as Error });
