@@ -38,6 +38,8 @@ edges:
 settings: {}
 # Further variables for them, such as https_proxy, in the form of a container's `env`.
 env: []
+# Existing service accounts whose roles give access to a store: for the attachments of nodes and edges, and for backups.
+serviceAccounts: { nodes: "", operator: "" }
 # Further keys of each node's Secret, such as webhook.secret. Edges get all keys of theirs.
 extraFiles: []
 nodeSelector: {}

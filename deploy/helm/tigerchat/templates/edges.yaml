@@ -51,6 +51,9 @@ spec:
       {{- end }}
     spec:
       {{- include "tigerchat.pod" . | nindent 6 }}
+      {{- with (.Values.serviceAccounts).nodes }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: {{ add .Values.edges.preStopSeconds 30 }}
       affinity:
         podAntiAffinity:

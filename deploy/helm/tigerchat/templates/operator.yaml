@@ -15,6 +15,9 @@ spec:
       labels: {{ $labels }}
     spec:
       {{- include "tigerchat.pod" . | nindent 6 }}
+      {{- with (.Values.serviceAccounts).operator }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: 1
       initContainers:
         - name: prepare

@@ -26,6 +26,9 @@ spec:
       {{- end }}
     spec:
       {{- include "tigerchat.pod" . | nindent 6 }}
+      {{- with (.Values.serviceAccounts).nodes }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: 30
       affinity:
         podAntiAffinity:
