@@ -184,6 +184,7 @@ class Rest(Requests):
         "key_package_claim": "POST /users/{user}/devices/{device}/claims",
         "upload": "POST /rooms/{room}/attachments",
         "download": "GET /rooms/{room}/attachments/{attachment}",
+        "upload_cancel": "DELETE /rooms/{room}/uploads/{attachment}",
         "forward": "POST /rooms/{room}/attachment-copies",
         "attachment_remove": "DELETE /rooms/{room}/messages/{seq}/attachments/{attachment}",
         "reactions": "GET /rooms/{room}/messages/{seq}/reactions",

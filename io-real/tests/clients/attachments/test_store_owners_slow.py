@@ -2,6 +2,7 @@
 
 import json
 
+from accidents import Fragile
 from model_store import ModelStore
 from operate.regions.two_regions import WEST, Regions
 from operated import Site
@@ -131,3 +132,21 @@ def test_nothing_is_removed_while_an_abandoned_file_may_have_its_message(tmp_pat
         abandoned.unlink()
         wait_until("the file is no longer reported", lambda: abandoned.name not in json.dumps(site.status()))
         assert check(site, "--remove-unknown", "--yes")["removed"] == 1
+
+
+def test_nodes_that_have_missed_a_recovery_remove_no_file(tmp_path, model_store):
+    bucket = model_store.bucket()
+    with Fragile(tmp_path) as site:
+        for node in site.nodes.values():
+            bucket.configure(node)
+        attachment, seq = send(user_in(site.begin(), "r"), "r")
+        site.kill("ab")
+        site.ctl("recover", "--yes")
+        wait_until("the store shows the fork", lambda: any("/abandoned/" in it for it in model_store.visible()))
+        remove_one(chat_of(site, "ada", node="c"), bucket)
+
+        site.kill("c")
+        site.resume("ab")
+        assert "erase" in site.call("a", "erase", room="r", seq=seq)
+        wait_until("the removal waits", lambda: site["a"].metric("attachment_removals_waiting"))
+        assert attachment in bucket.attachments()
