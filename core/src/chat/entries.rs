@@ -20,7 +20,7 @@ use crate::store::rows::Source;
 use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, Key, MessageEvent, Outcome, Publish, Thread};
 use crate::wire::entry::Digest;
 use crate::wire::global::{Entry, EntryId, Provenance};
-use crate::wire::rooms::{Membership, RoomKind, ShardEvent};
+use crate::wire::rooms::{KIND_HANDSHAKE, Membership, RoomKind, ShardEvent};
 
 /// The bytes that are charged for the rows of an entry in a global room.
 const GLOBAL_ROWS: usize = 120;
@@ -227,7 +227,9 @@ impl Chat {
             let first = Position(before.last_erasure.get()).next();
             self.note_new_rows(NewRows::ErasuresFrom(id.at(first)));
         }
-        if before.has(tables::BY_BYTES) {
+        // Otherwise the copies of messages that a device asks for would displace the originals.
+        if before.has(tables::BY_BYTES) && !(entry.kind == KIND_HANDSHAKE && self.rules().exempts_handshakes)
+        {
             self.trim_bytes(id, position, entry.body.len() as u64);
         }
 

@@ -112,6 +112,8 @@ pub(crate) struct Rules {
     pub(crate) accounts: bool,
     /// A new vault has no limit on its number of messages.
     pub(crate) vaults: bool,
+    /// Handshakes do not count toward a room's `retain_bytes`.
+    pub(crate) exempts_handshakes: bool,
     /// A full file still takes the directory's first entry and the ranges of buckets, so that it can be split.
     pub(crate) placement_uses_reserve: bool,
     /// A reply that was refused for its parent's kind is also refused from an edge that has not read the parent.
@@ -193,6 +195,7 @@ impl Rules {
             repairs: release >= 4,
             accounts: release >= 4,
             vaults: release >= 4,
+            exempts_handshakes: release >= 4,
             placement_uses_reserve: release >= 4,
             remembers_refused_replies: release >= 4,
             packed_rooms: release >= 4,

@@ -72,6 +72,22 @@ fn a_handshake_is_neither_unread_nor_erasable() {
 }
 
 #[test]
+fn handshakes_displace_no_message_under_a_limit_of_bytes() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = secret(harness);
+    let message = json!({"room": "secret", "body": "x".repeat(300), "basis": 1});
+    let info = json!({"room": "secret", "consistency": "linearizable"});
+    ada.ok(harness, "room_update", json!({"room": "secret", "retain_bytes": 500}));
+    ada.ok(harness, "publish", message.clone());
+
+    bob.ok(harness, "handshake", json!({"room": "secret", "basis": 1, "data": "A".repeat(600)}));
+    assert_eq!(ada.ok(harness, "room_info", info.clone())["first"], "1");
+
+    let last = ada.ok(harness, "publish", message);
+    assert_eq!(ada.ok(harness, "room_info", info)["first"], last["seq"]);
+}
+
+#[test]
 fn a_pair_has_two_direct_rooms_and_a_block_applies_to_both() {
     let harness = &mut harness();
     let (mut ada, mut bob) = team(harness);

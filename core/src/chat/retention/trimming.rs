@@ -1,7 +1,7 @@
 //! Retention by bytes and by interest. Neither needs a clock.
 //!
 //! Invariant: with a limit in bytes, the bodies published since it was set and still kept exceed it only if the
-//! newest chunk alone does.
+//! newest chunk alone does. From release 4 on, handshakes do not count.
 
 use alloc::vec::Vec;
 
