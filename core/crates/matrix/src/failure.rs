@@ -26,6 +26,9 @@ pub struct Failure {
     pub(crate) seq: u64,
     /// The homeserver's `errcode`, or empty.
     pub errcode: String,
+    /// The homeserver's HTTP status, or zero.
+    #[serde(skip)]
+    pub(crate) status: u16,
 }
 
 macro_rules! codes {
@@ -98,12 +101,17 @@ impl Failure {
         };
         let retry_after_ms = retry_after_ms.max(body["retry_after_ms"].as_u64()).unwrap_or(0);
         let message = format!("status {status} {errcode}: {}", text("error"));
-        Self { retry_after_ms, errcode, ..code.failure(message.trim_end_matches([' ', ':'])) }
+        Self { retry_after_ms, errcode, status, ..code.failure(message.trim_end_matches([' ', ':'])) }
     }
 
     #[must_use]
     pub fn is(&self, code: Code) -> bool {
         self.code == code as u32
+    }
+
+    /// For a deleted profile, Synapse gives this status with `M_UNKNOWN`.
+    pub(crate) fn is_not_found(&self) -> bool {
+        self.is_refusal() && self.status == 404
     }
 
     /// Whether the homeserver has certainly not executed the request, and never will.

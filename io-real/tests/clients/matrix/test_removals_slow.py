@@ -70,7 +70,7 @@ def expire(site, room, there, observer):
     """Lets all entries expire but the last three, which it writes."""
     seqs = [publish(site, room, f"filler {number}") for number in range(3)]
     observer.find(there, "filler 2")
-    site.ctl("retention", "set", "--room", room, "--messages", "3")
+    site.ctl("--yes", "retention", "set", "--room", room, "--messages", "3")
     wait_until("they have expired", lambda: site.ok("history", room=room)["first"] == seqs[0])
     publish(site, room, "noticed")
     observer.find(there, "noticed")
@@ -102,7 +102,7 @@ def test_a_backlog_in_slow_mode_crosses_and_holds_up_no_other_sender(site):
         events = [bob.say(there, text) for text in ("one", "two", "withdrawn", "three")]
         bob.edit(there, events[1], "corrected")
         mia.say(there, "other")
-        site.ok("room_update", room="paced", slow_mode=8)
+        site.ok("room_update", room="paced", slow_mode=20)
 
     other = site.find("paced", "other")
     bob.redact(there, events[2])
@@ -134,7 +134,7 @@ def test_erasures_and_deletions_reach_expired_messages(site):
     site.find("expired", "their own")
     expire(site, "expired", there, admin)
 
-    site.ctl("erase", "--room", "expired", "--seq", seq)
+    site.ctl("--yes", "erase", "--room", "expired", "--seq", seq)
     wait_until("the erasure arrives", lambda: "erased" not in admin.texts(there))
     with outage(site):
         site.ok("user_delete", user="dee")
@@ -299,10 +299,10 @@ def test_a_quota_blocks_the_link_and_the_backlog_crosses_later(site):
     regretted = admin.say(there, "regretted")
     site.find("full", "regretted")
     site.ok("room_open", room="log")
-    site["a"].configure("\n[tenants.default]\nquota_percent = 1\n")
-    assert "reloaded" in site["a"].reload()
-    while site.backend.call("publish", room="log", body="x" * 16_000).get("error", {}).get("code") != 11016:
-        pass
+    site.edit_all(lambda text: text + "\n[tenants.default]\nquota_percent = 1\n")
+    site.ctl("--yes", "tenant", "update", "default")
+    replies = (site.backend.call("publish", room="log", body="x" * 16_000) for _ in range(2_000))
+    assert any(it.get("error", {}).get("code") == 11016 for it in replies)
 
     for text in ("one", "two"):
         admin.say(there, text)
@@ -311,6 +311,6 @@ def test_a_quota_blocks_the_link_and_the_backlog_crosses_later(site):
     wait_until("a redaction does not wait", lambda: not texts_by(site, "full", admin))
 
     site.edit_all(lambda text: text.replace("\nquota_percent = 1\n", "\nquota_percent = 100\n"))
-    assert "reloaded" in site["a"].reload()
+    site.ctl("--yes", "tenant", "update", "default")
     site.find("full", "two")
     assert admin.texts(there) == texts_by(site, "full", admin) == ["one", "two"]

@@ -5,6 +5,7 @@ use alloc::string::String;
 
 use crate::failure::{Result, unless_refused};
 use crate::links::Context;
+use crate::links::mappings::SEEN_FOR;
 use crate::matrix::REDACTION_EVENT;
 use crate::matrix::event::Event;
 use crate::output::Direction;
@@ -72,7 +73,7 @@ async fn read_page(
     for event in page.events.iter().flatten().filter(|it| it.kind == REDACTION_EVENT) {
         let Some((_, target)) = event.redacts().and_then(|it| cx.mapping_of(it)) else { continue };
         // An older redaction of a moderator may have been refused, and forgotten since.
-        let is_recent = event.time().saturating_add(crate::links::mappings::SEEN_FOR) > cx.unix();
+        let is_recent = event.time().saturating_add(SEEN_FOR) > cx.unix();
         let is_due = target.sender == event.sender || (takes_moderators && is_recent);
 
         if is_due && !target.is_redacted && !cx.names.is_ours(&event.sender) && !cx.has_seen(&event.id) {

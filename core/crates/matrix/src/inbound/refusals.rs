@@ -46,8 +46,11 @@ pub(super) async fn give_up(cx: &Context, event: &Event, parent: Option<u64>, fa
         keep_with_message(cx, event, parent);
     }
 
-    let is_ordered =
-        failure.kind() == Some(ErrorCode::MessageErased) || was_breach(cx, event, &failure).await?;
+    // Another error can hide that the message is erased.
+    let original = parent.and_then(|it| cx.mapping(it)).filter(|it| it.sender == event.sender);
+    let is_erased =
+        failure.kind() == Some(ErrorCode::MessageErased) || original.is_some_and(|it| it.is_redacted);
+    let is_ordered = is_erased || was_breach(cx, event, &failure).await?;
     match event.relation() {
         _ if failure.kind() == Some(ErrorCode::PositionGone) => report(cx, event, failure),
         Some(("m.annotation", _)) if !is_ordered => report(cx, event, failure),

@@ -63,7 +63,7 @@ async fn look_at(port: &Port, user: &str) {
 
 async fn clear_if_erased(port: &Port, user: &str) -> Result {
     let profile: Value = match port.request(Request::Profile { user: user.into() }).await {
-        Err(failure) if failure.errcode == "M_NOT_FOUND" => Value::Null,
+        Err(failure) if failure.is_not_found() => Value::Null,
         profile => profile?,
     };
     if profile["displayname"].is_string() {

@@ -140,7 +140,7 @@ async fn clear_name(port: &Port, profile: &Profile) -> Result {
     if let Err(failure) = port.execute(Request::SetName { sender: ghost.clone(), name }).await {
         // The homeserver also refuses a ghost that it does not have.
         let shown = port.execute(Request::Profile { user: ghost }).await;
-        if !shown.is_err_and(|it| it.errcode == "M_NOT_FOUND") {
+        if !shown.is_err_and(|it| it.is_not_found()) {
             return if profile.deleted { Err(failure) } else { Ok(()) };
         }
     }

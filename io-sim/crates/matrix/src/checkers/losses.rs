@@ -102,7 +102,7 @@ impl End<'_> {
         has_one_of_each.then_some("matrix-entry-lost").or_else(|| self.undone_expiry(at))
     }
 
-    /// The bridge forgets an entry that has expired, and takes it for a new one if a fork brings it back.
+    /// The bridge may lack the mapping of an expired entry, and then takes it for a new one if a fork brings it back.
     pub(super) fn undone_expiry(&self, at: usize) -> Option<&'static str> {
         let draft = &self.run.ledger.drafts[at];
         let writes = &self.run.ledger.writes;

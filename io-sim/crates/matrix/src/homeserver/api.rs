@@ -14,6 +14,9 @@ impl Homeserver {
             Request::Ping => Ok(json!({})),
             Request::GetNote => self.note.clone().ok_or(NOT_FOUND),
             Request::SetNote { content } => Ok(self.note.insert(content).clone()),
+            Request::Profile { user } if user.starts_with("@_tc_") && !self.users.contains(&user) => {
+                Err(NOT_FOUND)
+            }
             Request::Profile { user } => Ok(json!({"displayname": format!("name\n{user}")})),
             Request::Register { user } => {
                 self.users.insert(user).then(|| json!({})).ok_or((400, "M_USER_IN_USE"))
