@@ -25,6 +25,8 @@ def site(tmp_path_factory, seaweed):
     synapse.settings["registration_shared_secret"] = PASSWORD
     with Bridged(folder, synapse) as site:
         seaweed.bucket().configure(site["a"])
+        config = site["a"].folder / "tigerchat.toml"
+        config.write_text(config.read_text().replace("[shard]\n", "[shard]\nfile_max_gib = 1\n"))
         yield site.begin()
 
 

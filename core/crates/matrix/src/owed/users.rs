@@ -140,9 +140,8 @@ async fn clear_name(port: &Port, profile: &Profile) -> Result {
     if let Err(failure) = port.execute(Request::SetName { sender: ghost.clone(), name }).await {
         // The homeserver also refuses a ghost that it does not have.
         let shown = port.execute(Request::Profile { user: ghost }).await;
-        if !shown.is_err_and(|it| it.is_not_found()) {
-            return if profile.deleted { Err(failure) } else { Ok(()) };
-        }
+        let is_due = profile.deleted && !shown.is_err_and(|it| it.is_not_found());
+        return if is_due { Err(failure) } else { Ok(()) };
     }
     ghosts.put(user, &wanted);
     Ok(())
