@@ -53,6 +53,8 @@ pub(crate) struct Ledger {
     pub(crate) drafts: Vec<Draft>,
     pub(crate) memberships: Vec<Membership>,
     pub(crate) reports: Vec<Report>,
+    /// The number of drafts when the bridge's database was put back, or zero.
+    pub(crate) drafts_before_rebuild: usize,
     pub(crate) writes: Writes,
     /// By room, how often its link has begun, ended or moved to another Matrix room.
     pub(crate) link_changes: [u32; 3],
@@ -76,6 +78,7 @@ impl Ledger {
             drafts: Vec::new(),
             memberships: Vec::new(),
             reports: Vec::new(),
+            drafts_before_rebuild: 0,
             writes: Writes::default(),
             link_changes: [0; 3],
             exceptions: RefCell::default(),

@@ -107,6 +107,7 @@ impl Scenario {
 
         match snapshot {
             Snapshot::Bridge(rows) => {
+                self.ledger.drafts_before_rebuild = self.ledger.drafts.len();
                 self.host.put_back(rows, cluster, &mut self.ledger);
             }
             Snapshot::Homeserver(database) => self.homeserver.put_back(*database, &mut self.ledger),

@@ -133,6 +133,7 @@ async fn conclude(cx: &Context, event: &str) -> Result {
 }
 
 async fn carry(cx: &Context, event: &Event) -> Result {
+    anchors::note_handled(cx, event);
     let is_live = event.redacted_by().is_none();
     match (&*event.kind, event.state_key()) {
         _ if cx.mapping_of(&event.id).is_some() => {}

@@ -70,7 +70,7 @@ pub(crate) fn uncarried(cx: &Context, parent: u64) -> Table<'_, Mapping> {
     cx.table(&format!("uncarried/{}", ordered(parent)))
 }
 
-fn keep_with_message(cx: &Context, event: &Event, parent: u64) {
+pub(crate) fn keep_with_message(cx: &Context, event: &Event, parent: u64) {
     let mapping = Mapping { room: cx.index_of(event), sender: event.sender.clone(), ..Mapping::default() };
     uncarried(cx, parent).put(&event.id, &mapping);
 }

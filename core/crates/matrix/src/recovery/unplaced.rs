@@ -7,7 +7,9 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
 use super::Survey;
+use crate::chat::MESSAGE;
 use crate::failure::Result;
+use crate::inbound::refusals;
 use crate::keys::digest;
 use crate::links::Context;
 use crate::matrix::event::Event;
@@ -29,6 +31,13 @@ fn of_user<'a>(cx: &'a Context, user: &str) -> Table<'a, Unplaced> {
 
 /// Takes a Matrix user's event for which the survey has found no entry.
 pub(super) fn note(cx: &Context, survey: &Survey, event: &Event) {
+    if let Some(("m.replace" | "m.annotation", target)) = event.relation()
+        && let Some((message, _)) = cx.mapping_of(target).filter(|it| it.1.kind == MESSAGE)
+        && cx.mapping_of(&event.id).is_none()
+    {
+        refusals::keep_with_message(cx, event, message);
+    }
+
     let may_have_crossed =
         survey.is_room_gone || (cx.record().since_event..=survey.expired_until).contains(&event.time());
     if !may_have_crossed

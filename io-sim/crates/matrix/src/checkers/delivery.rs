@@ -88,6 +88,7 @@ fn has_arrived(end: &End<'_>, at: usize) -> Option<bool> {
     // The bot has redacted it, which takes a refusal or an erasure. The backend may have read the entry only after that.
     let is_erased = |it: &serde_json::Value| it["author"] == draft.author && it["erased"] == true;
     let is_excused = end.was_refused(event)
+        || end.has_lost_redaction(event)
         || end.run.audits[draft.room].entries.values().chain(log.values()).any(is_erased);
     Some(is_excused && copies.live_entries() == 0)
 }
@@ -100,7 +101,7 @@ fn check_order(end: &End<'_>, room: usize) -> Verdict {
         let draft = &end.run.ledger.drafts[at];
         let entry = end.copies[at].entries.first().filter(|_| draft.room == room && !draft.is_edit);
         let Some(seq) = entry.map(|it| number(&it.1["seq"])) else { continue };
-        if end.shows_lost_attempt(at, event) {
+        if end.shows_lost_attempt(at, event) || end.was_retried(at, event) {
             continue;
         }
 

@@ -4,6 +4,7 @@ use io_sim::application::number;
 use serde_json::Value;
 
 use super::{End, Verdict, draft_of_event};
+use crate::actions::{ADMIN, MATRIX_USERS};
 use crate::homeserver::rooms::{EPOCH_MS, Event};
 use crate::writes::Write;
 
@@ -48,6 +49,22 @@ impl End<'_> {
 
         let written = event.time.unwrap_or(EPOCH_MS + event.stored_at);
         (written <= number(&oldest["time"]) / 1_000_000).then_some("matrix-expired-at-rebuild")
+    }
+
+    /// Whether a restore of the homeserver has lost a Matrix user's redaction of this event.
+    pub(super) fn has_lost_redaction(&self, event: &Event) -> bool {
+        let mut lost = self.run.homeserver.lost.iter().filter(|it| it.content["redacts"] == event.id);
+        lost.any(|it| it.sender == ADMIN || MATRIX_USERS.contains(&it.sender.as_str()))
+    }
+
+    /// Whether a rebuild has carried a Matrix user's draft that the cluster had refused or lost. It counts the exception.
+    pub(super) fn was_retried(&self, at: usize, event: &Event) -> bool {
+        let ledger = &self.run.ledger;
+        let was_retried = ledger.drafts[at].is_from_matrix
+            && at < ledger.drafts_before_rebuild
+            && (self.was_refused(event) || self.loss_in_fork(at).is_some());
+        ledger.exceptions.borrow_mut().extend(was_retried.then_some("matrix-retried-at-rebuild"));
+        was_retried
     }
 
     /// Why a draft may never have crossed. A change of its link excuses only those that were still on their way.

@@ -45,6 +45,7 @@ fn order_for(end: &End<'_>, event: &Event) -> Option<&'static str> {
         || target.and_then(|it| run.homeserver.rooms.find(it)).is_some_and(is_of_deleted_user);
 
     if entries.clone().any(|seq| end.was_erased(room, seq))
+        || end.has_lost_redaction(event)
         || (run.ledger.obstacles.deletes_user && concerns_deleted_user)
         || (event.kind == REACTION && parents.iter().any(|it| was_withdrawn(end, room, *it, event)))
         || (run.links[room] == LinkState::Deleted && (is_copy || !run.adopts))
