@@ -55,6 +55,8 @@ pub(crate) struct Ledger {
     pub(crate) reports: Vec<Report>,
     /// The number of drafts when the bridge's database was put back, or zero.
     pub(crate) drafts_before_rebuild: usize,
+    /// The homeserver's list has not shown that database as older.
+    pub(crate) has_copy_of_last_revision: bool,
     pub(crate) writes: Writes,
     /// By room, how often its link has begun, ended or moved to another Matrix room.
     pub(crate) link_changes: [u32; 3],
@@ -79,6 +81,7 @@ impl Ledger {
             memberships: Vec::new(),
             reports: Vec::new(),
             drafts_before_rebuild: 0,
+            has_copy_of_last_revision: false,
             writes: Writes::default(),
             link_changes: [0; 3],
             exceptions: RefCell::default(),

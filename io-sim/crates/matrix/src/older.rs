@@ -78,7 +78,7 @@ impl Scenario {
 
     /// Nothing can rebuild a `link` or an `unlink` that only the lost database knew of.
     fn are_links_listed(&self) -> bool {
-        let listed = self.homeserver.listed_links();
+        let listed = &self.homeserver.list()["links"];
         let is_listed = |(id, record): (u64, serde_json::Value)| {
             ["ending", "matrix_rooms"].iter().all(|it| listed[id.to_string()][it] == record[it])
         };
@@ -108,6 +108,9 @@ impl Scenario {
         match snapshot {
             Snapshot::Bridge(rows) => {
                 self.ledger.drafts_before_rebuild = self.ledger.drafts.len();
+                let revision = rows.get("bridge/revision").and_then(|it| it.parse().ok());
+                self.ledger.has_copy_of_last_revision =
+                    revision >= self.homeserver.list()["revision"].as_u64();
                 self.host.put_back(rows, cluster, &mut self.ledger);
             }
             Snapshot::Homeserver(database) => self.homeserver.put_back(*database, &mut self.ledger),

@@ -3,7 +3,7 @@
 //! Invariant: a link takes no step until the homeserver lists it as it is. Links are numbered in order and only move
 //! forward, so either copy of the list may be the older one.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -15,6 +15,7 @@ use crate::failure::{Code, Failure, Result, unless_refused};
 use crate::links::create::links_made;
 use crate::links::{self, Context, Ending, Link, Record, ReplacedRoom};
 use crate::matrix::Request;
+use crate::output::Direction;
 use crate::scheduler::{NEVER, Task};
 use crate::shared::{Port, Shared};
 use crate::store::{Table, ordered};
@@ -92,6 +93,9 @@ struct List {
     revision: u64,
     /// A random number of the process that has written it.
     writer: u64,
+    /// The events that this process has carried. Their entries may expire, and then only the revision shows that a
+    /// database lacks them.
+    carried: u64,
     links_made: u64,
     links: BTreeMap<u64, Listing>,
 }
@@ -103,6 +107,8 @@ pub(crate) struct Registry {
     /// The list that this process has last written.
     written: Option<List>,
     failure: Option<Failure>,
+    /// The tasks to wake after the next attempt to write the list.
+    waiting: BTreeSet<Task>,
     /// An earlier release has made links, which it has not listed.
     has_unlisted_links: bool,
 }
@@ -153,15 +159,16 @@ pub(super) fn lists(cx: &Context) -> Result<bool> {
     is_written(cx, Some(&cx.link))
 }
 
-fn is_written(shared: &Shared, link: Option<&Link>) -> Result<bool> {
-    let registry = shared.registry.borrow();
-    let link = link.filter(|it| shared.links.borrow().contains_key(&it.id));
+fn is_written(port: &Port, link: Option<&Link>) -> Result<bool> {
+    let mut registry = port.registry.borrow_mut();
+    let link = link.filter(|it| port.links.borrow().contains_key(&it.id));
     let has_link =
         |list: &List| link.is_none_or(|it| list.links.get(&it.id) == Some(&Listing::of(&it.record())));
     if registry.written.as_ref().is_some_and(has_link) {
         return Ok(true);
     }
-    shared.wake(Task::Registry);
+    registry.waiting.insert(port.task);
+    port.wake(Task::Registry);
     registry.failure.clone().map_or(Ok(false), Err)
 }
 
@@ -179,10 +186,8 @@ pub(crate) async fn maintain(port: Port) {
     loop {
         let result = synchronize(&port, writer).await;
         port.registry.borrow_mut().failure = result.clone().err();
-        if result != Ok(false) {
-            port.wake(Task::Control);
-            port.links.borrow().keys().for_each(|id| port.scheduler.borrow_mut().wake_link(*id));
-        }
+        let waiting = core::mem::take(&mut port.registry.borrow_mut().waiting);
+        waiting.into_iter().for_each(|task| port.wake(task));
 
         let Err(failure) = result else {
             failures = 0;
@@ -199,8 +204,7 @@ pub(crate) async fn maintain(port: Port) {
     }
 }
 
-/// Returns whether it has written the list.
-async fn synchronize(port: &Port, writer: u64) -> Result<bool> {
+async fn synchronize(port: &Port, writer: u64) -> Result {
     let note: Value = match port.request(Request::GetNote).await {
         Err(failure) if failure.errcode == "M_NOT_FOUND" => Value::Null,
         note => note?,
@@ -225,12 +229,13 @@ async fn synchronize(port: &Port, writer: u64) -> Result<bool> {
         tag: port.tag.get(),
         revision: revision(port),
         writer,
+        carried: port.totals.borrow().carried[Direction::FromMatrix as usize],
         links_made: links_made(port),
         links: port.links.borrow().iter().map(|(id, link)| (*id, Listing::of(&link.record()))).collect(),
     };
     let is_kept = found == written || note["is_too_long"] == true || list.links_made == 0;
     if is_kept && written.as_ref() == Some(&list) {
-        return Ok(false);
+        return Ok(());
     }
 
     if list.links_made > 0 {
@@ -243,7 +248,7 @@ async fn synchronize(port: &Port, writer: u64) -> Result<bool> {
         port.sleep(port.timing.probe + port.timing.probe / 5).await;
     }
     port.registry.borrow_mut().written = Some(list);
-    Ok(true)
+    Ok(())
 }
 
 async fn write(port: &Port, list: &List) -> Result {

@@ -111,9 +111,23 @@ impl End<'_> {
             && writes.any(|it| it.draft == Some(at) && !self.is_kept(it.room, it.forks, &it.result))
     }
 
+    /// Whether a Matrix user's draft has crossed before a database of the list's revision was put back, and has expired unread.
+    fn has_expired_unrecorded(&self, at: usize) -> bool {
+        let ledger = &self.run.ledger;
+        ledger.drafts[at].is_from_matrix
+            && at < ledger.drafts_before_rebuild
+            && ledger.has_copy_of_last_revision
+            && self.copies[at].entries.len() == 2
+            && self.gap(at).is_some()
+    }
+
     /// Why a draft may be in Matrix twice.
     pub(super) fn repetition(&self, at: usize) -> Option<&'static str> {
         let copies = &self.copies[at];
+        if self.has_expired_unrecorded(at) {
+            return Some("matrix-expired-unrecorded");
+        }
+
         let lost = copies.events.iter().filter(|it| it.is_visible() && self.shows_lost_attempt(at, it));
         let has_one_of_each = lost.count() == 1 && copies.visible_events() == 2;
         has_one_of_each.then_some("matrix-entry-lost").or_else(|| self.undone_expiry(at))

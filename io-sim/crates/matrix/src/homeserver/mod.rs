@@ -77,10 +77,10 @@ impl Homeserver {
         self.requests.iter().map(|it| it.0).chain(for_bridge).min().unwrap_or(u64::MAX)
     }
 
-    /// The links in the bot's account data, by their number.
-    pub(crate) fn listed_links(&self) -> Value {
+    /// The list of links in the bot's account data.
+    pub(crate) fn list(&self) -> Value {
         let list = self.note.as_ref().and_then(|it| it["list"].as_str()).unwrap_or("null");
-        serde_json::from_str::<Value>(list).expect("it is JSON")["links"].clone()
+        serde_json::from_str(list).expect("it is JSON")
     }
 
     pub(crate) fn database(&self) -> Database {
