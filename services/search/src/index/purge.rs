@@ -12,6 +12,12 @@ pub(super) fn commit_interval(purge: Duration) -> Duration {
     (purge / 8).min(Duration::from_secs(20))
 }
 
+/// Whether a merge of these segments is running, or will become due without another change.
+pub(super) fn needs_merge(segments: &[SegmentMeta]) -> bool {
+    segments.iter().any(SegmentMeta::has_deletes)
+        || !LogMergePolicy::default().compute_merge_candidates(segments).is_empty()
+}
+
 /// Rewrites a segment when half of `purge` has passed since its first removal. Two commits take up to another
 /// quarter, which leaves one for the merge.
 #[derive(Debug)]

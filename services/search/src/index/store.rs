@@ -7,12 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tigerchat_service::{Code, Result, setup};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
 
 use super::{Writer, purge};
 
 const SUFFIX: &str = ".index";
+
+/// The threads that work on indexes. A tenant holds or awaits at most one, so the tenants take turns.
+static WORKERS: Semaphore = Semaphore::const_new(8);
 
 /// The indexes of all tenants. They stay open during a reload.
 #[derive(Debug)]
@@ -88,7 +91,9 @@ impl Store {
     ) -> Result<T> {
         let (mut slot, folder, purge) =
             (self.writer.clone().lock_owned().await, self.folder.clone(), self.purge);
+        let worker = WORKERS.acquire().await.expect("it is never closed");
         let run = move || {
+            let _worker = worker;
             let mut writer = slot.take().map_or_else(|| Writer::open(&folder, purge), Ok)?;
             let result = work(&mut writer);
             match result {

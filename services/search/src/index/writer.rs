@@ -15,7 +15,7 @@ use tantivy::query::{AllQuery, BooleanQuery, Query, RangeQuery, TermQuery};
 use tantivy::schema::IndexRecordOption;
 use tantivy::{Index, IndexReader, IndexWriter, ReloadPolicy, Result, TantivyDocument, Term};
 
-use super::purge::PurgePolicy;
+use super::purge::{PurgePolicy, needs_merge};
 use super::{
     AUTHOR, FORMAT, FORMS, HAS_ATTACHMENTS, IS_OPEN, ROOM, SEQ, Snapshot, TEXT, TIME, TOKENIZER, room_term,
     schema,
@@ -56,7 +56,12 @@ pub(crate) struct Progress {
 }
 
 pub(crate) struct Writer {
-    writer: IndexWriter,
+    index: Index,
+    purge: Duration,
+    /// Absent while the index is idle, so that many small tenants are cheap.
+    threads: Option<IndexWriter>,
+    /// Changes wait for a commit.
+    has_changes: bool,
     reader: IndexReader,
     progress: Progress,
     snapshot: Option<Arc<Snapshot>>,
@@ -77,16 +82,9 @@ impl Writer {
             }
         };
         index.tokenizers().register(TOKENIZER, Terms::default());
-        // A second thread merges small segments while a large one is rewritten.
-        let options =
-            IndexWriterOptions::builder().memory_budget_per_thread(BUFFER_BYTES).num_merge_threads(2);
-        let writer = index.writer_with_options(options.build())?;
-        // A crash can leave a file with a name that the next commit needs.
-        writer.garbage_collect_files().wait()?;
-        writer.set_merge_policy(Box::new(PurgePolicy::new(purge, &index.searchable_segment_metas()?)));
         let reader = index.reader_builder().reload_policy(ReloadPolicy::Manual).try_into()?;
-        let mut this = Self { writer, reader, progress, snapshot: None };
-        // The first operation gets the stamp of the last commit, so a merge could take a removal for committed.
+        let mut this =
+            Self { index, purge, threads: None, has_changes: false, reader, progress, snapshot: None };
         match this.commit() {
             Ok(_) => Ok(this),
             Err(error) => {
@@ -97,8 +95,8 @@ impl Writer {
     }
 
     /// Drops what is not committed. It waits for the merges, which would write beside the next writer.
-    pub(super) fn close(self) {
-        if let Err(error) = self.writer.wait_merging_threads() {
+    pub(super) fn close(mut self) {
+        if let Err(error) = self.stop_threads() {
             tracing::debug!(%error, "the index was closed after a failure");
         }
     }
@@ -107,41 +105,75 @@ impl Writer {
         self.progress.clone()
     }
 
+    /// Starts the threads if they are stopped.
+    fn threads(&mut self) -> Result<&mut IndexWriter> {
+        if self.threads.is_none() {
+            // A second thread merges small segments while a large one is rewritten.
+            let options =
+                IndexWriterOptions::builder().memory_budget_per_thread(BUFFER_BYTES).num_merge_threads(2);
+            let writer = self.threads.insert(self.index.writer_with_options(options.build())?);
+            // A crash can leave a file with a name that the next commit needs.
+            writer.garbage_collect_files().wait()?;
+            writer.set_merge_policy(Box::new(PurgePolicy::new(
+                self.purge,
+                &self.index.searchable_segment_metas()?,
+            )));
+        }
+        Ok(self.threads.as_mut().expect("they were started"))
+    }
+
+    fn stop_threads(&mut self) -> Result<()> {
+        self.threads.take().map_or(Ok(()), IndexWriter::wait_merging_threads)
+    }
+
     pub(crate) fn apply(&mut self, changes: Vec<Change>, progress: Progress) -> Result<()> {
+        if self.threads.is_none() && !changes.is_empty() {
+            // The first operation gets the stamp of the last commit, so a merge could take a removal for committed.
+            self.write_commit()?;
+        }
+
         for change in changes {
+            self.has_changes = true;
+            let writer = self.threads()?;
             match change {
-                Change::Add(room, message) => {
-                    self.writer.add_document(document(&room, &message, &progress.rules))
-                }
-                Change::Remove(room, seq) => self.remove(&room, exactly(Term::from_field_u64(SEQ, seq))),
+                Change::Add(room, message) => writer.add_document(document(&room, &message, &progress.rules)),
+                Change::Remove(room, seq) => remove(writer, &room, exactly(Term::from_field_u64(SEQ, seq))),
                 Change::RemoveBefore(room, first) => {
                     let first = Bound::Excluded(Term::from_field_u64(SEQ, first));
-                    self.remove(&room, Box::new(RangeQuery::new(Bound::Unbounded, first)))
+                    remove(writer, &room, Box::new(RangeQuery::new(Bound::Unbounded, first)))
                 }
-                Change::RemoveRoom(room) => self.writer.delete_query(in_room(&room)),
-                Change::RemoveAll => self.writer.delete_query(Box::new(AllQuery)),
+                Change::RemoveRoom(room) => writer.delete_query(in_room(&room)),
+                Change::RemoveAll => writer.delete_query(Box::new(AllQuery)),
             }?;
         }
         self.progress = progress;
         Ok(())
     }
 
-    fn remove(&self, room: &Room, positions: Box<dyn Query>) -> Result<u64> {
-        self.writer.delete_query(Box::new(BooleanQuery::intersection(vec![in_room(room), positions])))
+    fn write_commit(&mut self) -> Result<()> {
+        let payload = serde_json::to_string(&(FORMAT, &self.progress))?;
+        let mut commit = self.threads()?.prepare_commit()?;
+        commit.set_payload(&payload);
+        commit.commit().map(drop)
     }
 
     pub(crate) fn commit(&mut self) -> Result<Arc<Snapshot>> {
-        let mut commit = self.writer.prepare_commit()?;
-        commit.set_payload(&serde_json::to_string(&(FORMAT, &self.progress))?);
-        commit.commit()?;
+        self.write_commit()?;
+        // The threads stay after a change, because more are likely to follow, and while a merge is due.
+        if !std::mem::take(&mut self.has_changes) && !needs_merge(&self.index.searchable_segment_metas()?) {
+            self.stop_threads()?;
+        }
+
         self.reader.reload()?;
         let snapshot = Snapshot::new(self.reader.searcher(), &self.progress, self.snapshot.as_deref())?;
         Ok(self.snapshot.insert(Arc::new(snapshot)).clone())
     }
 
     /// Deletes the files that no snapshot uses any more.
-    pub(crate) fn collect_garbage(&self) -> Result<()> {
-        self.writer.garbage_collect_files().wait().map(drop)
+    pub(crate) fn collect_garbage(&mut self) -> Result<()> {
+        let was_idle = self.threads.is_none();
+        self.threads()?.garbage_collect_files().wait()?;
+        if was_idle { self.stop_threads() } else { Ok(()) }
     }
 }
 
@@ -176,6 +208,10 @@ fn document(room: &Room, message: &Message, rules: &Rules) -> TantivyDocument {
     document.add_u64(TIME, message.time);
     document.add_bool(IS_OPEN, message.is_open);
     document
+}
+
+fn remove(writer: &IndexWriter, room: &Room, positions: Box<dyn Query>) -> Result<u64> {
+    writer.delete_query(Box::new(BooleanQuery::intersection(vec![in_room(room), positions])))
 }
 
 fn in_room(room: &Room) -> Box<dyn Query> {
