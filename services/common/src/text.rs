@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::{Code, Result};
 
-pub(crate) fn read(path: &Path, code: Code) -> Result<String> {
+pub fn read(path: &Path, code: Code) -> Result<String> {
     let bytes = fs::read(path).map_err(|error| code.error(error).at(path.display()))?;
     decode(&bytes).ok_or_else(|| code.error("unknown encoding: save the file as UTF-8").at(path.display()))
 }

@@ -10,7 +10,7 @@ use tigerchat_service::admin::Listen;
 use tigerchat_service::cluster::{Cluster, Edges, Login, Url};
 use tigerchat_service::logging::Log;
 use tigerchat_service::tls::ClientConfig;
-use tigerchat_service::{Code, Result, config, http};
+use tigerchat_service::{Code, Result, config, http, text};
 
 use crate::text::{Language, Rules};
 
@@ -22,7 +22,7 @@ pub(crate) const PURGE: &str = "1h";
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct File {
+struct File {
     #[serde(default)]
     search: Search,
     #[serde(default)]
@@ -67,6 +67,8 @@ pub(crate) struct Fixed {
 
 #[derive(Debug)]
 pub(crate) struct Config {
+    /// The file's content.
+    pub(crate) text: String,
     pub(crate) fixed: Fixed,
     pub(crate) urls: Vec<Url>,
     pub(crate) tls: ClientConfig,
@@ -77,12 +79,12 @@ pub(crate) struct Config {
 
 impl Config {
     pub(crate) fn load(path: &Path) -> Result<Self> {
-        Self::new(config::load(path)?, path.parent().unwrap_or(path))
+        Self::new(text::read(path, Code::ConfigUnreadable)?, path.parent().unwrap_or(path))
             .map_err(|error| error.at(path.display()))
     }
 
-    pub(crate) fn new(file: File, folder: &Path) -> Result<Self> {
-        let File { search, listen, log, cluster, tenants } = file;
+    pub(crate) fn new(text: String, folder: &Path) -> Result<Self> {
+        let File { search, listen, log, cluster, tenants } = config::parse(&text)?;
         let (urls, tls) = cluster.resolve(folder).map_err(|error| error.at("cluster"))?;
         if tenants.is_empty() {
             return Err(Code::ConfigKeyMissing.error("expected at least one table [tenants.NAME]"));
@@ -111,7 +113,7 @@ impl Config {
             purge: purge(search.purge.as_deref().unwrap_or(PURGE))?,
             log,
         };
-        Ok(Self { fixed, urls, tls, tenants, rules })
+        Ok(Self { text, fixed, urls, tls, tenants, rules })
     }
 }
 

@@ -38,6 +38,13 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
+    let path = arguments.dir.join(FILE_NAME);
+    if path.exists() {
+        return Err(Code::CannotCreate
+            .error("it exists: `tigerchat-search add` adds a tenant")
+            .at(path.display()));
+    }
+
     let (mut text, mut files, mut tables) = (settings(arguments), Vec::new(), Vec::new());
     if let Some(path) = &arguments.ca {
         let bytes =
@@ -54,12 +61,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
             tables.push(setup::key_table("The key of the search service.", &tenant, "search", &public_key));
             ("key", key)
         };
-        let name = if tenant.contains('.') { json!(tenant).to_string() } else { tenant.clone() };
-        text += &format!("\n[tenants.{name}]\n{kind}_file = \"{tenant}.{kind}\"\n");
+        text += &tenant_table(&tenant, kind, &format!("{tenant}.{kind}"));
         files.push((format!("{tenant}.{kind}"), secret.into_bytes()));
     }
     files.push((FILE_NAME.into(), text.clone().into_bytes()));
-    setup::create(&arguments.dir, &files, || Config::new(config::parse(&text)?, &arguments.dir).map(drop))?;
+    setup::create(&arguments.dir, &files, || Config::new(text, &arguments.dir).map(drop))?;
 
     tables.iter().for_each(|table| println!("{table}"));
     if !arguments.dev && arguments.tenant.iter().any(|it| it != "default") {
@@ -68,9 +74,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         );
     }
     let condition = if arguments.dev { "`tigerchat dev` runs" } else { "the cluster has these tables" };
-    let path = arguments.dir.join(FILE_NAME);
     eprintln!("\nCreated {0}. When {condition}, run: tigerchat-search check --config {0}", path.display());
     Ok(())
+}
+
+/// `kind` is `key` or `token`.
+pub(crate) fn tenant_table(tenant: &str, kind: &str, file: &str) -> String {
+    let name = if tenant.contains('.') { json!(tenant).to_string() } else { tenant.into() };
+    format!("\n[tenants.{name}]\n{kind}_file = {}\n", json!(file))
 }
 
 /// The file up to the end of the table `[cluster]`.

@@ -1,5 +1,6 @@
 //! `tigerchat-search`: see `docs/operating/search.md`.
 
+mod add;
 mod api;
 mod check;
 mod cluster;
@@ -23,6 +24,8 @@ use clap::Parser;
 enum Command {
     /// Creates the configuration, and a key for each tenant. Never overwrites
     Init(init::Arguments),
+    /// Adds a tenant to the configuration. A running service notices it without a signal
+    Add(add::Arguments),
     /// Validates the configuration, and logs in at every address
     Check {
         #[command(flatten)]
@@ -47,6 +50,7 @@ fn main() -> ExitCode {
     tigerchat_service::process::run("tigerchat-search", async {
         match command {
             Command::Init(arguments) => init::run(&arguments),
+            Command::Add(arguments) => add::run(&arguments).await,
             Command::Check { file, offline } => check::run(&file.config, offline).await,
             Command::Run(file) => run::run(&file.config).await,
         }

@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use tigerchat_service::process::Signals;
 use tigerchat_service::{Result, admin, http};
 
+use crate::add::extended_config;
 use crate::api::Api;
 use crate::config::Config;
 use crate::index::Stores;
@@ -33,6 +34,7 @@ pub(crate) async fn run(path: &Path) -> Result<()> {
             never = api.serve(&searches) => match never {},
             never = admin::serve(&probes, &monitor) => match never {},
             next = signals.next_config(|| Config::load(path)) => next,
+            next = extended_config(path, &config) => Some(next),
         };
         drop(api);
         drop(tenants);
