@@ -375,6 +375,15 @@ groups:
         annotations:
           summary: "The search service of {{ $labels.tenant }} is down, does not reach the cluster, or has no index yet."
           runbook_url: docs/operating/search.md#search-is-down
+      - alert: TigerChatSearchFails
+        expr: >-
+          (rate(tigerchat_search_failures_total[5m]) + rate(tigerchat_search_partial_results_total[5m]))
+          / rate(tigerchat_search_duration_seconds_count[5m]) > 0.1 and max_over_time(tigerchat_search_up[5m]) == 1
+        for: 6m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the searches of {{ $labels.tenant }} fail or lack a shard."
+          runbook_url: docs/operating/search.md#searches-fail
       - alert: TigerChatSearchLags
         expr: tigerchat_search_lag_seconds > 60 and tigerchat_search_up == 1
         for: 5m

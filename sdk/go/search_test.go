@@ -33,7 +33,7 @@ func TestSearchWaitsForTheNextToken(t *testing.T) {
 		if r.Header.Get("Authorization") == "Bearer t1" {
 			return 401, fmt.Sprintf(`{"error":{"code":%d}}`, int(ErrTokenExpired))
 		}
-		return 200, `{"hits":[{"seq":"9","time":"5","text":"é cat","highlights":[{"start":3,"end":6}]}],"cursor":"next"}`
+		return 200, `{"hits":[{"seq":"9","time":"5","text":"é cat","highlights":[{"start":3,"end":6}]}],"cursor":"next","partial":true}`
 	})
 	token := func(context.Context) (string, error) { return fmt.Sprint("t", tokens.Add(1)), nil }
 	client := e.connected(Config{Token: token, As: "zoë", HTTPClient: &http.Client{Transport: route}})
@@ -43,6 +43,7 @@ func TestSearchWaitsForTheNextToken(t *testing.T) {
 	e.socket.Close(closeTokenExpired, "")
 	e.login("ada", "c1")
 	page := must(done())
+	equal(t, page.Partial, true)
 	hit := page.Hits[0]
 	equal(t, []any{hit.Seq, hit.Text[hit.Highlights[0].Start:hit.Highlights[0].End], page.Cursor}, []any{uint64(9), "cat", "next"})
 }

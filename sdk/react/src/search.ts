@@ -8,6 +8,8 @@ export interface SearchValue {
   status: "loading" | "ready" | "failed";
   hits: readonly SearchHit[];
   hasMore: boolean;
+  /** A shard did not answer for one of the pages, so hits may be missing. */
+  partial?: boolean;
   error?: Error;
 }
 
@@ -28,7 +30,9 @@ export function useSearch(query: Partial<Omit<SearchQuery, "cursor">>): SearchVa
     const controller = new AbortController();
     const { value = EMPTY, cursor } = current ?? {};
     search(request.client, { ...request.query, cursor }, controller).then(
-      (page) => setResult({ request, cursor: page.cursor, value: { status: "ready", hits: [...value.hits, ...page.hits], hasMore: Boolean(page.cursor) } }),
+      ({ hits, cursor, partial = value.partial }) => {
+        setResult({ request, cursor, value: { status: "ready", hits: [...value.hits, ...hits], hasMore: Boolean(cursor), partial } });
+      },
       (error: Error) => controller.signal.aborted || setResult({ request, cursor, value: { ...value, status: "failed", error } }),
     );
     return () => controller.abort();

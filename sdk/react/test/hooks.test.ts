@@ -139,7 +139,7 @@ test("a search follows its query, and loads more", async (t) => {
   function Hits({ query }: { query?: string }): string {
     const found = useSearch({ query, has_attachments: true });
     loadMore = found.loadMore;
-    return [found.status, found.hits.map(({ text }) => text), found.hasMore].join("|");
+    return [found.partial ? "partial" : found.status, found.hits.map(({ text }) => text), found.hasMore].join("|");
   }
   const app = (query?: string) => h(StrictMode, null, h(ChatProvider, { url: dev.url, token: "demo:ada", socket: nodeSocket() }, h(Hits, { query })));
   const { root, shows } = hydrate(app("cat"));
@@ -151,4 +151,9 @@ test("a search follows its query, and loads more", async (t) => {
     root.render(app(query));
     await shows(text);
   }
+
+  root.render(app("outage"));
+  await shows("partial|outage 1|true");
+  loadMore();
+  await shows("partial|outage 1,outage 2|false");
 });

@@ -19,11 +19,12 @@ const SECONDS: [f64; 10] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 
 pub(crate) struct Searches {
     durations: Histogram,
     failures: Counter,
+    pub(crate) partial: Counter,
 }
 
 impl Default for Searches {
     fn default() -> Self {
-        Self { durations: Histogram::new(SECONDS), failures: Counter::default() }
+        Self { durations: Histogram::new(SECONDS), failures: Counter::default(), partial: Counter::default() }
     }
 }
 
@@ -72,8 +73,9 @@ const GAUGES: [Metric<u64>; 4] = [
         it.follower.snapshot().map_or(0, |it| it.removed())
     }),
 ];
-const COUNTERS: [Metric<Counter>; 2] = [
+const COUNTERS: [Metric<Counter>; 3] = [
     ("failures", "Searches that the service could not answer", |it| it.searches.failures.clone()),
+    ("partial_results", "Searches that were answered without a shard", |it| it.searches.partial.clone()),
     ("rebuilds", "Times that the index was started from nothing", |it| it.follower.rebuilds.clone()),
 ];
 

@@ -23,16 +23,16 @@ pub(crate) struct Tenant<'a> {
 impl<'a> Tenant<'a> {
     pub(crate) fn new(name: &'a str, cluster: &'a Cluster, rules: &'a Rules, store: Store) -> Self {
         let follower = Follower::new(name, Link::new(name, cluster), rules, store);
-        Self { name, link: Link::new(name, cluster), follower, searches: Searches::default() }
+        Self { name, link: Link::new(name, cluster).failing_fast(), follower, searches: Searches::default() }
     }
 
     pub(crate) async fn run(&self) -> Infallible {
         tokio::join!(self.link.run(), self.follower.run()).0
     }
 
-    /// The index, unless it has yet to reach the end of the change stream for the first time.
+    /// The index, unless it has yet to catch up for the first time with the shards that answer.
     pub(crate) fn snapshot(&self) -> Option<Arc<Snapshot>> {
-        self.follower.snapshot().filter(|it| it.is_complete)
+        self.follower.snapshot().filter(|it| it.is_complete || self.follower.has_read_live_shards())
     }
 
     /// Why searches fail, or miss new messages.

@@ -65,12 +65,12 @@ class Service(Node):
             print(self.log.read_text()[-3000:])
 
     def page(self, token, query, **members):
-        """The first reply that is not a temporary error."""
+        """The first reply that is neither a temporary error nor partial."""
 
         def answer():
             status, reply, _ = post(self.port, token, {"query": query, **members})
             assert status in (200, 503), reply
-            return status == 200 and reply
+            return status == 200 and "partial" not in reply and reply
 
         return wait_until("a search is answered", answer)
 

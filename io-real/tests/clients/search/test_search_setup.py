@@ -38,8 +38,9 @@ def test_init_never_overwrites(tmp_path):
     assert {it: it.read_bytes() for it in tmp_path.iterdir()} == before
 
 
-def case(firing, up="1x9", lag="0x9"):
-    series = {"up": up, "lag_seconds": lag}
+def case(firing, up="1x9", lag="0x9", failures="0x9", partial="0x9"):
+    series = {"up": up, "lag_seconds": lag, "failures_total": failures, "partial_results_total": partial}
+    series["duration_seconds_count"] = "0+100x9"
     samples = [{"labels": f'{{alertname="TigerChatSearch{name}"}}', "value": 1} for name in firing]
     test = {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "9m", "exp_samples": samples}
     inputs = [{"series": f'tigerchat_search_{name}{{job="a",tenant="b"}}', "values": it} for name, it in series.items()]
@@ -48,6 +49,8 @@ def case(firing, up="1x9", lag="0x9"):
 
 def test_each_fault_has_one_alert(tmp_path):
     cases = [case([]), case(["Down"], "1 0x8", "0+60x9"), case(["Down"], "1 1 stale"), case(["Lags"], lag="0+60x9")]
+    cases += [case(["Fails"], failures="0+20x9"), case(["Fails"], partial="0+20x9"), case([], failures="0+1x9")]
+    cases += [case(["Down"], "0x9", failures="0+100x9")]
     tests = {"rule_files": [str(ROOT / "deploy/prometheus/alerts.yml")], "tests": cases}
     (tmp_path / "tests.yml").write_text(yaml.dump(tests))
     subprocess.run(["promtool", "test", "rules", tmp_path / "tests.yml"], check=True)

@@ -32,7 +32,7 @@ export function SearchBox({ onSelect }: SearchBoxProps): ReactElement {
 
 function Hits({ query, onSelect }: { query: string } & SearchBoxProps): ReactElement {
   const { texts, lang, isEncrypted } = useUi();
-  const { status, error, hits: reported, hasMore, loadMore } = useSearch({ query });
+  const { status, error, hits: reported, hasMore, partial, loadMore } = useSearch({ query });
   // The server cannot read an encrypted room, so it would have written such a hit itself.
   const hits = reported.filter(({ room }) => !isEncrypted(room));
   const authors = usePeople(hits.map(({ user }) => user));
@@ -53,7 +53,7 @@ function Hits({ query, onSelect }: { query: string } & SearchBoxProps): ReactEle
   const problem = error && (isError(error, "unsupported") ? richText(texts.noSearch) : texts.error(error));
   return (
     <Dialog title={query} className="tc-wide">
-      <p className="tc-text" role="status">{problem ?? (status === "loading" ? texts.searching : texts.hits(hits.length))}</p>
+      <p className="tc-text" role="status">{problem ?? (status === "loading" ? texts.searching : partial ? texts.partialHits : texts.hits(hits.length))}</p>
       <ul ref={list} className="tc-hits">
         {hits.map((hit, index) => (
           <li key={index}>

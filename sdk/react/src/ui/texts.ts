@@ -165,6 +165,7 @@ export const defaultTexts = {
   search: "Search messages",
   searching: "Searching…",
   hits: (count: number) => (count > 0 ? plural(count, "message") : "Nothing was found. Encrypted rooms are not searched."),
+  partialHits: "Some rooms could not be searched.",
   noSearch: "Search is not available.",
 };
 

@@ -7,11 +7,9 @@ mod caller;
 mod refusal;
 mod request;
 mod results;
+mod shares;
 
-use std::cell::RefCell;
 use std::convert::Infallible;
-use std::num::NonZero;
-use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
@@ -19,12 +17,12 @@ use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Response};
 use tigerchat_service::http;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::caller::Authenticator;
 use self::refusal::{Kind, Refusal};
 use self::request::Request;
+use self::shares::Shares;
 use crate::cluster::Identity;
 use crate::config::Config;
 use crate::tenant::Tenant;
@@ -34,23 +32,17 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
 /// It includes both of those, and the time for the response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
-/// The searches that one user may have in flight.
-const OF_USER_MAX: usize = 8;
 
 #[derive(Debug)]
 pub(crate) struct Api<'a> {
     tenants: &'a [Tenant<'a>],
     authenticator: Authenticator,
-    /// One for each thread that may scan an index.
-    processors: Arc<Semaphore>,
-    /// The tenant and user of each search in flight.
-    running: RefCell<Vec<(u32, String)>>,
+    shares: Shares,
 }
 
 impl<'a> Api<'a> {
     pub(crate) fn new(config: &Config, tenants: &'a [Tenant<'a>]) -> Self {
-        let processors = Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)).into();
-        Self { tenants, authenticator: Authenticator::new(config), processors, running: RefCell::default() }
+        Self { tenants, authenticator: Authenticator::new(config), shares: Shares::new(tenants.len()) }
     }
 
     pub(crate) async fn serve(&self, listener: &TcpListener) -> Infallible {
@@ -84,8 +76,10 @@ impl<'a> Api<'a> {
         let deadline = began + SEARCH_TIMEOUT;
         let caller =
             timeout_at(deadline, self.authenticator.identify(token, acting)).await.map_err(late)??;
-        let (tenant, _running) = (self.tenant_of(&caller)?, self.admit(&caller)?);
-        let page = timeout_at(deadline, results::page(tenant, &self.processors, caller, request)).await;
+        let tenant = self.tenant_of(&caller)?;
+        let admission = self.shares.admit(&caller)?;
+
+        let page = timeout_at(deadline, results::page(tenant, &admission, caller, request)).await;
         let page = page.map_err(late).flatten();
         tenant.searches.count(began.elapsed(), page.is_err());
         page
@@ -99,30 +93,6 @@ impl<'a> Api<'a> {
             }
             None => Err(Kind::Unsupported.because("the search service is not configured for this tenant")),
         }
-    }
-
-    fn admit(&self, caller: &Identity) -> Result<Running<'_>, Refusal> {
-        let (mut all, user) = (self.running.borrow_mut(), (caller.tenant, caller.user.clone()));
-        if !caller.server && all.iter().filter(|it| **it == user).count() >= OF_USER_MAX {
-            return Err(
-                Kind::TooManyInFlight.because(format_args!("the user has {OF_USER_MAX} searches in flight"))
-            );
-        }
-        all.push(user.clone());
-        Ok(Running { all: &self.running, user })
-    }
-}
-
-struct Running<'a> {
-    all: &'a RefCell<Vec<(u32, String)>>,
-    user: (u32, String),
-}
-
-impl Drop for Running<'_> {
-    fn drop(&mut self) {
-        let mut all = self.all.borrow_mut();
-        let at = all.iter().position(|it| *it == self.user).expect("it was added");
-        all.swap_remove(at);
     }
 }
 

@@ -4,18 +4,16 @@
 //! is full unless it is the last, and has a cursor only if a further hit has passed the same check.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use serde::Serialize;
 use serde_json::value::RawValue;
-use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 
-use super::access::Access;
+use super::access::{Access, unless_down};
 use super::refusal::{Kind, Refusal};
 use super::request::{Offsets, Request, cursor};
-use crate::cluster::{Entry, Identity, Read, Room};
+use super::shares::Admission;
+use crate::cluster::{Entry, Identity, Link, Read, Room};
 use crate::index::{Place, Scan};
 use crate::tenant::Tenant;
 use crate::text::Rules;
@@ -29,6 +27,8 @@ struct Page {
     hits: Vec<Hit>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cursor: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    partial: bool,
 }
 
 #[derive(Serialize)]
@@ -47,7 +47,7 @@ struct Hit {
 
 pub(super) async fn page(
     tenant: &Tenant<'_>,
-    processors: &Arc<Semaphore>,
+    admission: &Admission<'_>,
     caller: Identity,
     request: Request,
 ) -> Result<String, Refusal> {
@@ -59,10 +59,15 @@ pub(super) async fn page(
     while hits.len() <= limit {
         let index = snapshot.clone();
         let found;
-        (found, scan, access) = compute(processors, move || {
-            (index.scan(&scan, CANDIDATES, |room, is_open| access.first_visible(room, is_open)), scan, access)
-        })
-        .await;
+        (found, scan, access) = admission
+            .compute(move || {
+                (
+                    index.scan(&scan, CANDIDATES, |room, is_open| access.first_visible(room, is_open)),
+                    scan,
+                    access,
+                )
+            })
+            .await;
         let found = found.map_err(|error| {
             tracing::error!(tenant = tenant.name, %error, "cannot read the index");
             Kind::SearchUnavailable.because("the search service cannot read its index")
@@ -77,17 +82,7 @@ pub(super) async fn page(
                 .filter(|it| it.seq >= access.first_read(&it.room))
                 .take(limit + 1 - hits.len() + misses);
             let batch = Vec::from_iter(batch);
-            let reads = batch.iter().map(|it| tenant.link.message(access.user(), &it.room, it.seq));
-            let reads = try_join_all(reads).await?;
-
-            let mut entries = Vec::new();
-            for (place, read) in batch.into_iter().zip(reads) {
-                match read {
-                    Read::Found(entry) => entries.push((place, entry)),
-                    Read::Missing => misses += 1,
-                    Read::NoneBefore(first) => access.exclude_before(place.room, first),
-                }
-            }
+            let entries = read(&tenant.link, &mut access, batch, &mut misses).await?;
 
             // Stemming long messages would hold up the event loop, which all tenants share.
             let count = entries.len();
@@ -96,7 +91,7 @@ pub(super) async fn page(
             let check = move |(place, entry): (Place, Entry)| {
                 hit(&place.room, entry, &wanted, &index.rules, offsets).map(|hit| (place, hit))
             };
-            let passed = compute(processors, || Vec::from_iter(entries.into_iter().filter_map(check))).await;
+            let passed = admission.compute(|| Vec::from_iter(entries.into_iter().filter_map(check))).await;
             misses += count - passed.len();
             hits.extend(passed);
         }
@@ -104,22 +99,41 @@ pub(super) async fn page(
             break;
         }
     }
+
+    if access.is_partial {
+        access.require_any_shard(&tenant.link).await?;
+    }
+    let partial = access.is_partial || !snapshot.is_complete;
+    tenant.searches.partial.inc_by(partial.into());
+
     let cursor = (hits.len() > limit).then(|| cursor(scan.order, &hits[limit - 1].0));
     let hits = hits.into_iter().take(limit).map(|it| it.1).collect();
-    Ok(serde_json::to_string(&Page { hits, cursor }).expect("it is plain data") + "\n")
+    Ok(serde_json::to_string(&Page { hits, cursor, partial }).expect("it is plain data") + "\n")
 }
 
-/// Runs `work` on another thread, once a processor is free.
-async fn compute<T: Send + 'static>(
-    processors: &Arc<Semaphore>,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> T {
-    let processor = processors.clone().acquire_owned().await.expect("it is never closed");
-    let run = move || {
-        let _processor = processor;
-        work()
-    };
-    spawn_blocking(run).await.expect("a panic ends the process")
+/// Reads the candidates with the caller's rights, and counts those that are missing.
+async fn read(
+    link: &Link<'_>,
+    access: &mut Access,
+    batch: Vec<Place>,
+    misses: &mut usize,
+) -> Result<Vec<(Place, Entry)>, Refusal> {
+    let reads = batch.iter().map(|it| unless_down(link.message(access.user(), &it.room, it.seq)));
+    let reads = try_join_all(reads).await?;
+
+    let mut entries = Vec::new();
+    for (place, read) in batch.into_iter().zip(reads) {
+        match read {
+            Some(Read::Found(entry)) => entries.push((place, entry)),
+            Some(Read::Missing) => *misses += 1,
+            Some(Read::NoneBefore(first)) => access.exclude_before(place.room, first),
+            None => {
+                access.is_partial = true;
+                access.exclude_before(place.room, u64::MAX);
+            }
+        }
+    }
+    Ok(entries)
 }
 
 fn hit(room: &Room, entry: Entry, scan: &Scan, rules: &Rules, offsets: Offsets) -> Option<Hit> {

@@ -47,6 +47,7 @@ pub(super) struct Refused {
 pub(crate) struct Link<'a> {
     tenant: &'a str,
     cluster: &'a Cluster,
+    fails_fast: bool,
     /// The open connection, or why there is none.
     commands: RefCell<Result<UnboundedSender<String>>>,
     /// That of the last login.
@@ -62,12 +63,18 @@ impl<'a> Link<'a> {
         Self {
             tenant,
             cluster,
+            fails_fast: false,
             commands: RefCell::new(Err(Code::PeerUnreachable.error("not connected yet"))),
             identity: RefCell::default(),
             next_id: Cell::new(FIRST_ID),
             places: Arc::new(Semaphore::new(READS_MAX)),
             pending: RefCell::default(),
         }
+    }
+
+    /// Its reads fail with `behind` at a shard that is down, so that they do not hold the places of other reads.
+    pub(crate) fn failing_fast(self) -> Self {
+        Self { fails_fast: true, ..self }
     }
 
     /// The service's own, or why it is not connected.
@@ -130,13 +137,18 @@ impl<'a> Link<'a> {
         members: Value,
     ) -> Result<std::result::Result<T, Refused>> {
         let (mut command, mut failures) = (json!({"as": user, method: members}), 0);
+        if self.fails_fast {
+            command[method]["fail_fast"] = true.into();
+        }
+
         loop {
             let reply = timeout(TIMEOUT, self.exchange(&mut command)).await;
             let reply = reply.map_err(|_| Code::PeerUnreachable.error("the edge does not answer"))??;
             match reply.error {
                 Some(Refused { error, retry_after_ms: Some(pause), .. }) => {
                     failures += u32::from(error.kind() != Some(ErrorCode::RateLimited));
-                    if failures > RETRIES_MAX {
+                    if failures > RETRIES_MAX || (self.fails_fast && error.kind() == Some(ErrorCode::Behind))
+                    {
                         return Err(error);
                     }
                     sleep(Duration::from_millis(pause.clamp(10, 1000))).await;

@@ -51,6 +51,7 @@ pub(crate) struct Follower<'a> {
     committed: Cell<Instant>,
     /// Changes wait for a commit.
     is_dirty: Cell<bool>,
+    has_read_live_shards: Cell<bool>,
     has_warned_of_missing_text: Cell<bool>,
     pub(crate) rebuilds: Counter,
 }
@@ -67,6 +68,7 @@ impl<'a> Follower<'a> {
             behind_since: Cell::new(Some(Instant::now())),
             committed: Cell::new(Instant::now()),
             is_dirty: Cell::new(false),
+            has_read_live_shards: Cell::new(false),
             has_warned_of_missing_text: Cell::new(false),
             rebuilds: Counter::default(),
         }
@@ -74,6 +76,11 @@ impl<'a> Follower<'a> {
 
     pub(crate) fn snapshot(&self) -> Option<Arc<Snapshot>> {
         self.snapshot.borrow().clone()
+    }
+
+    /// Whether this index has once had all changes of the shards that answered.
+    pub(crate) fn has_read_live_shards(&self) -> bool {
+        self.has_read_live_shards.get()
     }
 
     pub(crate) fn failure(&self) -> Option<Error> {
@@ -173,6 +180,9 @@ impl<'a> Follower<'a> {
             self.commit().await?;
             self.is_dirty.set(false);
         }
+        if !page.more && page.partial {
+            self.has_read_live_shards.set(true);
+        }
         if is_finished {
             let messages = self.snapshot().map(|it| it.messages());
             tracing::info!(tenant = self.tenant, messages, "the index is built");
@@ -202,6 +212,7 @@ impl<'a> Follower<'a> {
     async fn rebuild(&self, rooms: &mut Rooms, from: Progress, reader: Identity, cause: &str) -> Result<()> {
         tracing::info!(tenant = self.tenant, cause, "building the index");
         self.rebuilds.inc();
+        self.has_read_live_shards.set(false);
         self.fall_behind();
         *rooms = Rooms::default();
         self.apply(
