@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tigerchat_protocol::names::is_user_name;
 
 use crate::api::Text;
 use crate::copies;
@@ -21,6 +22,7 @@ pub(crate) const COPIES_MAX: usize = 45 * PADDING;
 const PADDING: usize = 256;
 const BITMAP_BYTES: usize = WINDOW as usize / 8;
 const SIGNATURE_BYTES: usize = 64;
+pub(crate) const AUDIENCE_ID_BYTES: usize = 16;
 const PURPOSE: &str = "resending";
 
 /// A handshake's data. `content` begins with the type, and `group_prefix` names the room.
@@ -45,6 +47,11 @@ pub fn content(data: &[u8]) -> &[u8] {
 
 /// The credential of the author's device that has signed a handshake's data.
 pub(crate) fn signer(crypto: &impl Crypto, author: &str, group_prefix: &str, data: &[u8]) -> Option<Vec<u8>> {
+    // The server chooses the name. A blank one in `forwarded_by` would read as no mark.
+    if !is_user_name(author) {
+        return None;
+    }
+
     let (signed, signature) = data.split_last_chunk::<SIGNATURE_BYTES>()?;
     let bytes = [signed.last_chunk::<CERTIFICATE_BYTES>()?, author.as_bytes()].concat();
     let credential = Credential::parse(&bytes).filter(|it| it.is_valid(crypto))?;
@@ -191,6 +198,10 @@ pub fn encrypt_text(crypto: &mut impl Crypto, entry: &Value, text: &Text) -> Opt
 pub(crate) fn decrypt_text(crypto: &impl Crypto, entry: &Value, text: Text, copy: &[u8]) -> Option<Text> {
     let plain = crypto.decrypt_symmetric(&copy_key(crypto, entry, &text)?, &[], copy)?;
     let (provenance, body) = str::from_utf8(&plain).ok()?.split_once('\n')?;
-    let Provenance { audiences, identity, approved, forwarded_by } = serde_json::from_str(provenance).ok()?;
+    let Provenance { mut audiences, identity, approved, forwarded_by } =
+        serde_json::from_str(provenance).ok()?;
+
+    // A vault's copy separates its fields with spaces and commas.
+    audiences.retain(|id| id.len() == 2 * AUDIENCE_ID_BYTES && id.bytes().all(|it| it.is_ascii_hexdigit()));
     Some(Text { audiences, identity, approved, forwarded_by, body: Some(body.into()), ..text })
 }

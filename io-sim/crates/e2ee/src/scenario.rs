@@ -133,7 +133,7 @@ impl<S: Suite> Scenario<S> {
     }
 
     fn create_room(&mut self) {
-        let retain_bytes = if self.ledger.has_retention { 10 * S::PART_BYTES } else { 0 };
+        let retain_bytes = if self.ledger.has_retention { 3 * S::PART_BYTES / 2 } else { 0 };
         self.backend
             .create_room(json!({"encrypted": true, "members": self.users, "retain_bytes": retain_bytes}));
     }

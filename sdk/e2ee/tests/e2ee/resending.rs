@@ -46,14 +46,32 @@ fn a_kept_message_is_read_although_its_welcome_has_expired() {
     assert!(!bed.apps[BOB].store.records.keys().any(|it| it.contains("/ask/")), "the ask's key is deleted");
 }
 
-#[test]
-fn answers_do_not_displace_the_messages_that_they_supply() {
+/// The room is at its limit of bytes, and bob is stopped and has missed all messages.
+fn full_room(counts_handshakes: bool) -> Bed {
     let mut bed = team(OpenMls);
+    bed.room(ROOM).counts_handshakes = counts_handshakes;
     bed.backend("room_update", json!({"room": ROOM, "retain_bytes": 16_000}));
     bed.stop(BOB);
     for _ in 0..12 {
         bed.send(ADA, ROOM, &"x".repeat(1_000));
     }
+    bed
+}
+
+#[test]
+fn answers_do_not_displace_the_messages_that_they_supply() {
+    let mut bed = full_room(false);
+    let kept = bed.room(ROOM).head() + 1 - bed.room(ROOM).first;
+
+    bed.start(BOB);
+    bed.settle();
+    assert!(!handshakes(&bed, ANSWER).is_empty());
+    assert_eq!(bed.read(BOB, ROOM).len() as u64, kept);
+}
+
+#[test]
+fn the_newest_messages_are_supplied_where_answers_count_toward_retention() {
+    let mut bed = full_room(true);
 
     bed.start(BOB);
     assert!(bed.read(BOB, ROOM).len() >= 3);

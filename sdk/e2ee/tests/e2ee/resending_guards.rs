@@ -6,10 +6,12 @@ use tigerchat_e2ee_core::answers::{self, Answer, Ask, Spans};
 use tigerchat_e2ee_core::crypto::{Crypto as _, Key};
 use tigerchat_e2ee_core::envelope::{ANSWER, ASK, group_prefix};
 use tigerchat_e2ee_core::identity::Credential;
-use tigerchat_e2ee_core::{Command, Options};
+use tigerchat_e2ee_core::{Command, HistoryCommand, Options};
 use tigerchat_e2ee_scenarios::{ModelCrypto, Suite};
 
+use crate::authors::add_impostor;
 use crate::bed::{ADA, BOB, Bed, OpenMls, ROOM, team};
+use crate::history::{recover, run};
 use crate::resending::{CY, DAY, handshakes, lose_keys, trio};
 
 /// The keys with which a test signs handshakes.
@@ -190,6 +192,53 @@ fn a_false_text_of_a_member_is_marked_and_never_replaces_the_authors() {
     bed.start(ADA);
     cy.lie(&mut bed, seq, false);
     assert_eq!(bed.read(BOB, ROOM), ["true"]);
+}
+
+/// The texts that bob's next device restores from a backup of his present one.
+fn restored_texts(bed: &mut Bed<impl Suite>) -> Vec<String> {
+    run(bed, BOB, HistoryCommand::EnableBackup { accept_revoked: false }).unwrap();
+    let new = recover(bed);
+    bed.read(new, ROOM)
+}
+
+#[test]
+fn a_server_cannot_forward_under_a_blank_name_which_would_leave_no_mark() {
+    let mut bed = trio(ModelCrypto::new(1));
+    let blank = bed.add(" ");
+    bed.backend("member_set", json!({"room": ROOM, "user": " ", "role": "member"}));
+    bed.stop(blank);
+    let seq = open_ask(&mut bed);
+    bed.apps[ADA].store.texts.get_mut(ROOM).unwrap().get_mut(&seq).unwrap().audiences.clear();
+
+    Signer::of(&bed, blank).lie(&mut bed, seq, false);
+    assert!(restored_texts(&mut bed).is_empty());
+}
+
+#[test]
+fn a_malformed_audience_in_an_answer_does_not_corrupt_the_backup() {
+    let mut bed = trio(ModelCrypto::new(1));
+    let seq = open_ask(&mut bed);
+    bed.apps[ADA].store.texts.get_mut(ROOM).unwrap().get_mut(&seq).unwrap().audiences = vec!["a b".into()];
+
+    Signer::of(&bed, CY).lie(&mut bed, seq, false);
+    assert_eq!(restored_texts(&mut bed), ["false"]);
+}
+
+#[test]
+fn a_text_of_a_rejected_identity_is_not_forwarded() {
+    let mut bed = trio(ModelCrypto::new(1));
+    bed.send(ADA, ROOM, "true");
+    let impostor = add_impostor(&mut bed);
+    let seq = bed.send(impostor, ROOM, "forged");
+    bed.stop(impostor);
+    bed.start(BOB);
+    bed.backend("device_remove", json!({"user": "ada", "device": bed.apps[impostor].id}));
+
+    let identity = bed.text(BOB, ROOM, seq).unwrap().identity.clone().unwrap();
+    bed.run(BOB, Command::Decide { user: "ada".into(), identity, is_confirmed: false }).unwrap();
+    bed.apps[CY].store.texts.clear();
+    bed.run(CY, Command::AskAgain(ROOM.into())).unwrap();
+    assert_eq!(bed.read(CY, ROOM), ["true"]);
 }
 
 #[test]

@@ -29,6 +29,8 @@ pub struct Room {
     pub first: u64,
     pub members: BTreeMap<String, Member>,
     retain_bytes: u64,
+    /// Handshakes count toward `retain_bytes`, as in shard release 3.
+    pub counts_handshakes: bool,
     /// The sequence of each entry, by its key followed by its author.
     keys: BTreeMap<String, u64>,
 }
@@ -137,7 +139,9 @@ impl Room {
 
         let mut bytes = 0;
         let oldest = self.entries.iter().rposition(|it| {
-            bytes += it["body"].to_string().len() as u64;
+            if self.counts_handshakes || it["kind"] != HANDSHAKE {
+                bytes += it["body"].to_string().len() as u64;
+            }
             bytes > self.retain_bytes
         });
         self.first = self.first.max(oldest.unwrap_or(0) as u64 + 1);

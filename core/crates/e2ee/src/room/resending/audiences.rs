@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::answers::AUDIENCE_ID_BYTES;
 use crate::api::{Text, Write};
 use crate::context::Context;
 use crate::crypto::Crypto;
@@ -64,7 +65,9 @@ impl Audiences {
 
     /// Returns the id of the audience with these names.
     fn record(&mut self, names: &BTreeSet<String>, seq: u64) -> String {
-        let id = hex(&digest(&Vec::from_iter(names.iter().flat_map(|it| digest(it.as_bytes()))))[..16]);
+        let id =
+            hex(&digest(&Vec::from_iter(names.iter().flat_map(|it| digest(it.as_bytes()))))
+                [..AUDIENCE_ID_BYTES]);
         if self.is_leased(&id, seq) {
             return id;
         }

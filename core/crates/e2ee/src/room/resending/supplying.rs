@@ -21,13 +21,14 @@ use crate::json::Members as _;
 use crate::room::Room;
 use crate::spans::{Span, Spans};
 use crate::storage::{Records, Table};
+use crate::trust::Trust;
 use crate::{DAY, SECOND};
 
 /// The latest requests of one user that are kept.
 const REQUESTS_MAX: usize = 4 * ASKS_MAX;
 /// The answers to one user in a room within a day. They count against the supplier's stored bytes.
 const ANSWERS_MAX: u32 = 200;
-/// An answer takes at most this part of a room's `retain_bytes`, or it could displace the messages that it supplies.
+/// An answer takes at most this part of a room's `retain_bytes`, because shard release 3 counts it toward that limit.
 const RETENTION_SHARE: u64 = 8;
 /// The time between the turns of two roles. It is longer than the pause between a device's answers.
 const TURN: u64 = 2 * SECOND;
@@ -309,7 +310,7 @@ impl<C: Crypto> Room<C> {
         let is_offered = |text: &&Text| match role {
             Role::Sibling => true,
             Role::Author => is_own(cx, text),
-            Role::Forwarder => !is_own(cx, text) && text.forwarded_by.is_none(),
+            Role::Forwarder => !is_own(cx, text) && text.forwarded_by.is_none() && !is_rejected(cx, text),
         };
         let asked = stored.iter().filter(|it| it.body.is_some() && request.left(role).contains(it.seq));
         let mut texts = Vec::from_iter(asked.filter(is_offered).cloned());
@@ -326,7 +327,7 @@ impl<C: Crypto> Room<C> {
             }
         }
 
-        // The newest go first: under a limit of bytes, each answer makes the oldest entries expire.
+        // The newest go first: under a limit by number, each answer makes the oldest entries expire.
         let mut supply = Supply { request: name, user: asker.user.into(), role, texts, span };
         supply.keep_newest(count_fitting(
             supply.texts.iter().map(|it| it.body.as_ref().map_or(0, String::len)),
@@ -412,6 +413,11 @@ impl<C: Crypto> Room<C> {
         supplying.settle(supply);
         supplying.pause_until(cx.now + PAUSE);
     }
+}
+
+/// A forwarded text loses its identity, so the asker could not tell that it is a known forgery.
+fn is_rejected(cx: &Context<impl Crypto>, text: &Text) -> bool {
+    text.identity.as_ref().is_some_and(|it| cx.trust(&text.author, it) == Some(Trust::Rejected))
 }
 
 /// How many of the last of these sizes fit an answer.
