@@ -1,5 +1,7 @@
 //! A service's event loop, exit status and signals.
 
+use std::fmt::Arguments;
+use std::io::{self, ErrorKind, Write as _};
 use std::process::ExitCode;
 
 use tokio::signal::unix::{self, SignalKind};
@@ -8,6 +10,23 @@ use crate::{Code, Result};
 
 /// Tells systemd that a restart will not help.
 const EXIT_CONFIG: u8 = 78;
+
+/// As `println!`, for a report whose reader may stop early, as `head` does. The command keeps its exit status.
+#[macro_export]
+macro_rules! report {
+    ($($argument:tt)*) => {
+        $crate::process::report_line(format_args!($($argument)*))
+    };
+}
+
+pub fn report_line(line: Arguments<'_>) {
+    if let Err(error) = writeln!(io::stdout(), "{line}")
+        && error.kind() != ErrorKind::BrokenPipe
+    {
+        eprintln!("cannot write to standard output: {error}");
+        std::process::exit(1);
+    }
+}
 
 /// Runs a command on one thread, and prints its error.
 pub fn run(program: &str, command: impl Future<Output = Result<()>>) -> ExitCode {

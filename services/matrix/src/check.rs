@@ -6,7 +6,7 @@ use std::path::Path;
 
 use tigerchat_matrix_core::{Code, Failure, Request};
 use tigerchat_protocol::errors::ErrorCode;
-use tigerchat_service::{Result, http};
+use tigerchat_service::{Result, http, report};
 
 use crate::commands::printable;
 use crate::config::Config;
@@ -32,8 +32,8 @@ impl Findings {
         advice: impl FnOnce(&E) -> String,
     ) -> bool {
         match &result {
-            Ok(()) => println!("{what}: ok"),
-            Err(error) => println!("{what}: {}\n  {}", printable(&error.to_string()), advice(error)),
+            Ok(()) => report!("{what}: ok"),
+            Err(error) => report!("{what}: {}\n  {}", printable(&error.to_string()), advice(error)),
         }
         self.problems += usize::from(result.is_err());
         result.is_ok()
@@ -42,7 +42,7 @@ impl Findings {
 
 pub(crate) async fn run(path: &Path, is_offline: bool) -> Result<()> {
     let config = Config::load(path)?;
-    println!("the configuration is valid: it bridges the tenant {} as {}", config.tenant, config.names.bot());
+    report!("the configuration is valid: it bridges the tenant {} as {}", config.tenant, config.names.bot());
     if is_offline {
         return Ok(());
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tigerchat_matrix_core::{Code, LinkStatus, Owed};
-use tigerchat_service::Result;
+use tigerchat_service::{Result, report};
 use tokio::time::{Instant, sleep};
 
 use crate::config::data_folder;
@@ -20,17 +20,35 @@ pub(crate) enum OnExpiry {
     Redact,
 }
 
+#[derive(Debug, clap::Args)]
+pub(crate) struct LinkArguments {
+    room: String,
+    /// An existing Matrix room, such as '#lobby:example.org' [default: create one]
+    #[arg(long, value_name = "ALIAS-OR-ID")]
+    to: Option<String>,
+    /// What becomes of a message in Matrix once it has expired here [default: as before, or keep]
+    #[arg(long, value_name = "ACTION")]
+    on_expiry: Option<OnExpiry>,
+    /// A server that is in the existing room, for an id that your homeserver does not know
+    #[arg(long, value_name = "SERVER", requires = "to")]
+    via: Option<ruma::OwnedServerName>,
+    /// The Matrix user who administers the created room, or `none` [default: as before]
+    #[arg(long, value_name = "USER-ID", conflicts_with = "to")]
+    admin: Option<String>,
+}
+
 /// Matrix ids and errors come from other servers, and could control a terminal.
 pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|it| if it.is_control() { it.escape_default().to_string() } else { it.into() }).collect()
 }
 
-pub(crate) async fn link(
-    config: &Path,
-    room: String,
-    to: Option<String>,
-    on_expiry: Option<OnExpiry>,
-) -> Result<()> {
+pub(crate) async fn link(config: &Path, arguments: LinkArguments) -> Result<()> {
+    let LinkArguments { room, to, on_expiry, via, admin } = arguments;
+    if admin.as_deref().is_some_and(|it| it != "none" && ruma::UserId::parse(it).is_err()) {
+        let expected = "--admin: expected `none`, or a user's id such as @bob:example.org";
+        return Err(crate::error(Code::AdminUnfit.failure(expected)));
+    }
+
     let is_adopted = to.is_some();
     if to.as_deref().is_some_and(|it| ruma::RoomOrAliasId::parse(it).is_err()) {
         let expected = "--to: expected an alias or an id in single quotes, such as '#lobby:example.org'";
@@ -38,14 +56,17 @@ pub(crate) async fn link(
     }
     let data = data_folder(config)?;
     await_start(&data).await;
-    let status = ask(&data, &Order::Link { room: room.clone(), to }).await?;
+    let status = ask(&data, &Order::Link { room: room.clone(), to, via: via.map(String::from) }).await?;
+    if admin.is_some() {
+        ask(&data, &Order::Admin { room: room.clone(), user: admin.filter(|it| it != "none") }).await?;
+    }
     if let Some(action) = on_expiry {
         ask(&data, &Order::Expiry { room: room.clone(), redacts: action == OnExpiry::Redact }).await?;
     }
     for link in status.links.iter().filter(|it| it.room == room && it.state != "unlinking") {
-        println!("{room} is linked to {} ({})", printable(&link.address), printable(&link.matrix_room));
+        report!("{room} is linked to {} ({})", printable(&link.address), printable(&link.matrix_room));
         if let Some(error) = &link.error {
-            println!("The link is blocked, and is tried again now: {}", printable(&error.to_string()));
+            report!("The link is blocked, and is tried again now: {}", printable(&error.to_string()));
         }
         let access = match link.private {
             true => {
@@ -56,7 +77,7 @@ pub(crate) async fn link(
             }
             false => "Anyone on any homeserver can join, read and write.",
         };
-        println!(
+        report!(
             "{access}\nOther servers keep their own copies. They may ignore erasures, and retention reaches them only with --on-expiry redact."
         );
     }
@@ -81,9 +102,9 @@ pub(crate) async fn unlink(config: &Path, room: String, abandons: bool) -> Resul
         sleep(POLL).await;
         status = ask(&data, &Order::Status).await?;
     }
-    println!("{room} is unlinked");
+    report!("{room} is unlinked");
     if is_left(&status) {
-        println!("The bridge has yet to leave the Matrix room. It continues by itself: see `status`.");
+        report!("The bridge has yet to leave the Matrix room. It continues by itself: see `status`.");
         print_owed(&status.owed);
     }
     Ok(())
@@ -92,13 +113,13 @@ pub(crate) async fn unlink(config: &Path, room: String, abandons: bool) -> Resul
 pub(crate) async fn status(config: &Path, is_json: bool) -> Result<()> {
     let status = ask(&data_folder(config)?, &Order::Status).await?;
     if is_json {
-        println!("{}", serde_json::to_string(&status).expect("it is plain data"));
+        report!("{}", serde_json::to_string(&status).expect("it is plain data"));
         return Ok(());
     }
-    status.problems.iter().for_each(|problem| println!("not ready: {}", printable(problem)));
+    status.problems.iter().for_each(|problem| report!("not ready: {}", printable(problem)));
     print_owed(&status.owed);
     if status.links.is_empty() {
-        println!("no room is linked");
+        report!("no room is linked");
         return Ok(());
     }
     let head =
@@ -108,22 +129,22 @@ pub(crate) async fn status(config: &Path, is_json: bool) -> Result<()> {
         let width = |column: usize| rows.iter().map(|it| it[column].chars().count()).max().unwrap_or(0);
         let line: String =
             row.iter().enumerate().map(|(at, cell)| format!("{cell:0$}  ", width(at))).collect();
-        println!("{}", line.trim_end());
+        report!("{}", line.trim_end());
     }
     Ok(())
 }
 
 fn print_owed(owed: &Owed) {
     for (room, count) in &owed.redactions {
-        println!("owed: redactions for {room}: {count}");
+        report!("owed: redactions for {room}: {count}");
     }
     for (what, count) in [("deleted users", owed.users), ("files to delete", owed.files)] {
         if count > 0 {
-            println!("owed: {what}: {count}");
+            report!("owed: {what}: {count}");
         }
     }
     if let Some(error) = &owed.error {
-        println!("owed: {}", printable(&error.to_string()));
+        report!("owed: {}", printable(&error.to_string()));
     }
 }
 

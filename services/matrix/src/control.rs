@@ -31,7 +31,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Order {
-    Link { room: String, to: Option<String> },
+    Link { room: String, to: Option<String>, via: Option<String> },
+    Admin { room: String, user: Option<String> },
     Unlink { room: String },
     Abandon { room: String },
     Expiry { room: String, redacts: bool },
@@ -75,7 +76,8 @@ pub(crate) async fn serve(listener: &UnixListener, service: &Service<'_>) -> Inf
 
 async fn answer(mut stream: UnixStream, service: &Service<'_>) -> io::Result<()> {
     let result = match read(&mut stream).await? {
-        Order::Link { room, to } => service.link(&room, to.as_deref()).await.map(drop),
+        Order::Link { room, to, via } => service.link(&room, to.as_deref(), via.as_deref()).await.map(drop),
+        Order::Admin { room, user } => service.update(|bridge| bridge.set_admin(&room, user.as_deref())),
         Order::Unlink { room } => service.update(|bridge| bridge.unlink(&room)),
         Order::Abandon { room } => {
             service.update(|bridge| bridge.unlink(&room).map(|()| bridge.abandon_redactions(&room)))

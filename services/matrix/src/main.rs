@@ -38,13 +38,8 @@ enum Command {
     Run(File),
     /// Links a room to Matrix, from now on. The bridge must be running
     Link {
-        room: String,
-        /// An existing Matrix room, such as '#lobby:example.org' [default: create one]
-        #[arg(long, value_name = "ALIAS-OR-ID")]
-        to: Option<String>,
-        /// What becomes of a message in Matrix once it has expired here [default: as before, or keep]
-        #[arg(long, value_name = "ACTION")]
-        on_expiry: Option<commands::OnExpiry>,
+        #[command(flatten)]
+        arguments: commands::LinkArguments,
         #[command(flatten)]
         file: File,
     },
@@ -91,9 +86,7 @@ fn main() -> ExitCode {
             Command::Init(arguments) => init::run(&arguments),
             Command::Check { file, offline } => check::run(&file.path()?, offline).await,
             Command::Run(file) => run::run(&file.path()?).await,
-            Command::Link { room, to, on_expiry, file } => {
-                commands::link(&file.path()?, room, to, on_expiry).await
-            }
+            Command::Link { arguments, file } => commands::link(&file.path()?, arguments).await,
             Command::Status { file, json } => commands::status(&file.path()?, json).await,
             Command::Unlink { room, abandon_redactions, file } => {
                 commands::unlink(&file.path()?, room, abandon_redactions).await

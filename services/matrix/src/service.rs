@@ -87,10 +87,10 @@ impl<'a> Service<'a> {
         }
     }
 
-    pub(crate) async fn link(&self, room: &str, to: Option<&str>) -> Linked {
+    pub(crate) async fn link(&self, room: &str, to: Option<&str>, via: Option<&str>) -> Linked {
         let (ticket, (sender, result)) = (u64::from_le_bytes(random()), oneshot::channel());
         self.tickets.borrow_mut().insert(ticket, sender);
-        self.update(|bridge| bridge.link(ticket, room, to));
+        self.update(|bridge| bridge.link_via(ticket, room, to, via));
         result.await.expect("each order gets its result")
     }
 

@@ -74,6 +74,7 @@ async fn answer(request: Request<Incoming>, token: &Secret, receiver: Receiver<'
         (&Method::GET, "users" | "rooms", _) => {
             refusal(404, "M_NOT_FOUND", "the bridge creates nothing on request")
         }
+        (_, "ping" | "transactions" | "users" | "rooms", _) => refusal(405, "M_UNRECOGNIZED", "wrong method"),
         _ => refusal(404, "M_UNRECOGNIZED", "unknown route"),
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use futures_util::future::join_all;
 use tigerchat_service::connection::Session;
-use tigerchat_service::{Code, Result};
+use tigerchat_service::{Code, Result, report};
 
 use crate::config::{Config, Region};
 use crate::login::{differences, login};
@@ -13,7 +13,7 @@ pub(crate) async fn run(path: &Path, is_offline: bool) -> Result<()> {
     let config = Config::load(path)?;
     let directions: Vec<_> =
         config.directions().map(|[from, to]| format!("{} to {}", from.name, to.name)).collect();
-    println!(
+    report!(
         "the configuration is valid: it carries {} for the tenant {}",
         directions.join(", "),
         config.tenant
@@ -31,7 +31,7 @@ pub(crate) async fn run(path: &Path, is_offline: bool) -> Result<()> {
         found.sort_by_key(|error| error.code);
         found.dedup_by_key(|error| error.code);
         for error in found {
-            println!("{error}");
+            report!("{error}");
             problems += 1;
         }
     }
@@ -45,7 +45,7 @@ pub(crate) async fn run(path: &Path, is_offline: bool) -> Result<()> {
 async fn visit(region: &Region, peers: &[&str], problems: &mut usize) -> Vec<Session> {
     let (urls, mut sessions) = (&region.cluster.urls, Vec::new());
     for (url, result) in urls.iter().zip(join_all(urls.iter().map(|url| login(region, url, peers))).await) {
-        println!(
+        report!(
             "{} at {url}: {}",
             region.name,
             result.as_ref().map_or_else(ToString::to_string, |_| "ok".into())
@@ -54,7 +54,7 @@ async fn visit(region: &Region, peers: &[&str], problems: &mut usize) -> Vec<Ses
     }
     *problems += urls.len() - sessions.len();
     if sessions.iter().any(|it| it.cluster != sessions[0].cluster) {
-        println!(
+        report!(
             "{}",
             Code::PeerOtherCluster.error("its addresses lead to different clusters").at(&region.name)
         );

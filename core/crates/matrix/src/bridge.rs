@@ -23,7 +23,7 @@ use crate::recovery::registry;
 use crate::scheduler::{Side, Task};
 use crate::shared::{Login, Port, Shared, Timing};
 use crate::store::{Store, Tables};
-use crate::{inbound, outbound, watch};
+use crate::{inbound, outbound, remote, watch};
 
 /// Bridges the linked rooms of one tenant to one homeserver.
 ///
@@ -61,6 +61,7 @@ impl Bridge {
             profiles_read: RefCell::default(),
             homeserver: RefCell::default(),
             deletions: RefCell::default(),
+            servers: RefCell::default(),
             totals: RefCell::default(),
             entropy: Cell::new(entropy),
         });
@@ -72,6 +73,7 @@ impl Bridge {
         this.spawn(Task::Control, create::serve_orders);
         this.spawn(Task::Users, owed::users::watch);
         this.spawn(Task::Accounts, owed::accounts::watch);
+        (0..remote::WORKERS).for_each(|worker| this.spawn(Task::Remote(worker), remote::work));
         this
     }
 
@@ -154,12 +156,26 @@ impl Bridge {
 
     /// Links a room to the Matrix room `to`, or to a new one. [`Output::Linked`] has the result.
     pub fn link(&mut self, ticket: u64, room: &str, to: Option<&str>) {
+        self.link_via(ticket, room, to, None);
+    }
+
+    /// As [`Self::link`]. The bot joins `to` through the server `via`.
+    pub fn link_via(&mut self, ticket: u64, room: &str, to: Option<&str>, via: Option<&str>) {
         self.shared.orders.borrow_mut().push_back(Order {
             ticket,
             room: room.into(),
             to: to.map(String::from),
+            via: via.map(String::from),
         });
         self.shared.wake(Task::Control);
+    }
+
+    /// Names the Matrix user who administers the Matrix room that the bridge has created for a room.
+    ///
+    /// # Errors
+    /// If the room has no such link, or `admin` is no Matrix user.
+    pub fn set_admin(&mut self, room: &str, admin: Option<&str>) -> Result<(), Failure> {
+        create::set_admin(&self.shared, room, admin)
     }
 
     /// Nothing more is sent from now on. The Matrix room is cleaned up in the background.

@@ -22,6 +22,9 @@ pub(crate) const REACTION: u8 = 4;
 pub(crate) const MEMBER: u8 = 5;
 pub(crate) const SETTINGS: u8 = 6;
 
+/// The most users that a message mentions.
+pub(crate) const MENTIONS_MAX: usize = 50;
+
 /// A head that no room has. A command that expects it shows the token's rights, and changes nothing.
 const IMPOSSIBLE_HEAD: u64 = 1 << 52;
 
@@ -122,6 +125,8 @@ pub(crate) struct Entry {
     pub(crate) key: String,
     pub(crate) chain: String,
     pub(crate) erased: bool,
+    /// It mentions the user as whom it was read.
+    pub(crate) mentioned: bool,
     pub(crate) origin: Value,
     pub(crate) reactions: Vec<Reaction>,
     body: Option<Box<RawValue>>,
@@ -200,6 +205,14 @@ impl Standing {
 
     pub(crate) fn may_write(&self) -> bool {
         !self.muted && !matches!(&*self.role, "reader" | "banned")
+    }
+
+    pub(crate) fn is_silenced(&self) -> bool {
+        self.muted || self.role == "reader"
+    }
+
+    pub(crate) fn moderates(&self) -> bool {
+        matches!(&*self.role, "moderator" | "owner")
     }
 
     pub(crate) fn is_banned(&self) -> bool {

@@ -80,6 +80,9 @@ codes! {
     FileNotDeleted = 21023, "file_not_deleted", true;
     DatabaseBehind = 21025, "database_behind", false;
     HomeserverBehind = 21026, "homeserver_behind", false;
+    ServerUnavailable = 21030, "server_unavailable", true;
+    LevelsRefused = 21031, "levels_refused", false;
+    AdminUnfit = 21032, "admin_unfit", false;
 }
 
 impl Failure {

@@ -20,6 +20,7 @@ mod outbound;
 mod output;
 mod owed;
 mod recovery;
+mod remote;
 mod scheduler;
 mod shared;
 mod store;

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tigerchat_protocol::errors::ErrorCode;
 
 use crate::chat::{Entry, number_in};
 use crate::failure::{Code, Result, unless_refused};
@@ -18,6 +19,7 @@ use crate::text;
 
 /// The largest file that crosses. The host has it in memory.
 pub const MEDIA_MAX: u64 = 100 << 20;
+const IMPOSSIBLE_SIZE: u64 = 1 << 52;
 const FILES_MAX: usize = 10;
 /// How often a Matrix file is asked for. Its own server may be down, or may never answer.
 const FETCHES_MAX: u32 = 3;
@@ -122,10 +124,11 @@ pub(crate) async fn from_matrix(cx: &Context, event: &Event) -> Result<Option<Va
     let content = event.content();
     let uri = content["url"].as_str().filter(|_| text::is_file(content));
     let fits = number_in(&content["info"]["size"]) <= MEDIA_MAX;
-    let Some(uri) = uri.filter(|_| fits && cx.login.borrow().as_ref().is_some_and(|it| it.0.has_attachments))
-    else {
+    let Some(uri) = uri.filter(|_| fits) else { return Ok(None) };
+    if !has_store(cx).await? {
         return Ok(None);
-    };
+    }
+
     if let Some((_, file)) = cx.link.waiting_file.take().filter(|it| it.0 == event.id) {
         return Ok(Some(file));
     }
@@ -137,6 +140,21 @@ pub(crate) async fn from_matrix(cx: &Context, event: &Event) -> Result<Option<Va
             Err(failure)
         }
         copied => Ok(copied.unwrap_or_default()),
+    }
+}
+
+/// An edge may have gained a store since the login. Only an edge with a store finds an upload too large.
+async fn has_store(cx: &Context) -> Result<bool> {
+    if cx.logged_in().await.has_attachments {
+        return Ok(true);
+    }
+
+    let upload = json!({"size": IMPOSSIBLE_SIZE, "sha256": "0".repeat(64)});
+    match cx.command::<Value>(None, "upload", upload).await {
+        Err(failure) if failure.temporary && failure.kind() != Some(ErrorCode::UpgradePending) => {
+            Err(failure)
+        }
+        result => Ok(result.is_err_and(|it| it.kind() == Some(ErrorCode::AttachmentTooLarge))),
     }
 }
 

@@ -23,6 +23,7 @@ pub(crate) enum Task {
     Control,
     Users,
     Accounts,
+    Remote(u8),
     Link(u64, Direction),
 }
 

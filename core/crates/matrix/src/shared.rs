@@ -19,6 +19,7 @@ use crate::output::{Direction, Output, Totals};
 use crate::owed::users::Deletions;
 use crate::recovery::anchors;
 use crate::recovery::registry::Registry;
+use crate::remote::Servers;
 use crate::scheduler::{NEVER, Scheduler, Side, Task};
 use crate::store::Tables;
 
@@ -87,6 +88,7 @@ pub(crate) struct Shared {
     /// The result of the last ping.
     pub(crate) homeserver: RefCell<Option<Result>>,
     pub(crate) deletions: RefCell<Deletions>,
+    pub(crate) servers: RefCell<Servers>,
     pub(crate) totals: RefCell<Totals>,
     pub(crate) entropy: Cell<u64>,
 }

@@ -120,8 +120,9 @@ impl Encoder {
                 request.via.extend(via.map(id).transpose()?);
                 self.build(request, Some(sender))
             }
-            Request::Leave { sender, room } => {
-                self.build(leave_room::v3::Request::new(id(room)?), Some(sender))
+            Request::Leave { sender, room } => self.leave(sender, room, None),
+            Request::Send { sender, room, kind: "m.room.member", content, .. } => {
+                self.leave(sender, room, content["reason"].as_str())
             }
             Request::Member { room, user, change } => self.change_member(id(room)?, id(user)?, change),
             Request::Send { sender, room, kind: "m.room.redaction", transaction, content, .. } => {
@@ -157,6 +158,12 @@ impl Encoder {
                 unreachable!("a file takes several requests")
             }
         }
+    }
+
+    fn leave(&self, sender: String, room: String, reason: Option<&str>) -> Encoded {
+        let mut request = leave_room::v3::Request::new(id(room)?);
+        request.reason = reason.map(String::from);
+        self.build(request, Some(sender))
     }
 
     fn redact(&self, sender: Option<String>, room: String, event: String, transaction: String) -> Encoded {

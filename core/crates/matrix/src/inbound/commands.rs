@@ -31,7 +31,7 @@ struct Intent {
     refusal: Option<Failure>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Command<'a> {
     pub(super) method: &'a str,
     pub(super) members: Value,

@@ -15,8 +15,10 @@ use crate::links::{Context, Link};
 use crate::matrix::Request;
 use crate::matrix::event::{Event, is_present};
 use crate::matrix::state::{MODERATOR, user_level};
-use crate::outbound::members::{Cause, Imposed, note_imposed, schedule};
-use crate::shared::Shared;
+use crate::outbound::levels::note_silenced;
+use crate::outbound::members::{Cause, note_carried_ban, schedule};
+use crate::remote::{self, Job};
+use crate::shared::{Port, Shared};
 use crate::text;
 
 /// The most users whose roles one event changes.
@@ -62,7 +64,7 @@ async fn join(cx: &Context, event: &Event) -> Result {
         return Ok(());
     }
     if is_new || event.previous()["displayname"] != event.content()["displayname"] {
-        set_name(cx, user).await?;
+        copy_name(cx, user).await?;
     }
     if is_new && !standing.is_member() {
         match execute(cx, event, "member_set", json!({"user": user}), 0).await {
@@ -101,8 +103,16 @@ async fn was_added_after(cx: &Context, event: &Event) -> Result<bool> {
     Ok(false)
 }
 
+pub(crate) async fn copy_name(cx: &Context, user: &str) -> Result {
+    if cx.names.is_local(user) {
+        return set_name(cx, user).await;
+    }
+    remote::add(cx, user, Job::CopyName { user: user.into() });
+    Ok(())
+}
+
 /// The whole tenant can read a profile, so it gets the public name, and not one that was chosen for a room.
-pub(crate) async fn set_name(cx: &Context, user: &str) -> Result {
+pub(crate) async fn set_name(cx: &Port, user: &str) -> Result {
     let profile: Value = match cx.request(Request::Profile { user: user.into() }).await {
         // The user's own server may be the one that fails.
         Err(failure) if !failure.errcode.is_empty() && !failure.is(Code::HomeserverRateLimited) => {
@@ -125,7 +135,7 @@ async fn moderate(cx: &Context, event: &Event, user: &str, is_ban: bool) -> Resu
         Outcome::Unchanged
     };
     if is_ban && !matches!(outcome, Outcome::Refused(_)) {
-        note_imposed(cx, Imposed::Ban, event.state_key().unwrap_or_default(), true);
+        note_carried_ban(cx, event);
     }
     let is_created = cx.record().is_created;
     match outcome {
@@ -173,7 +183,8 @@ pub(super) async fn levels(cx: &Context, event: &Event) -> Result {
         match execute(cx, event, "member_set", members, part).await? {
             Outcome::Refused(_) if !cx.record().is_created => {}
             Outcome::Refused(failure) => refuse(cx, event, "a change of a role", failure).await?,
-            _ => note_imposed(cx, Imposed::Level, id, true),
+            _ if role(after, id) == "reader" => note_silenced(cx, id),
+            _ => {}
         }
     }
     // It restores what was refused, and notices if the bot has lost its power.

@@ -1,6 +1,7 @@
 //! Messages, edits, reactions, redactions and names on their way to TigerChat.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use serde_json::{Value, json};
 use tigerchat_protocol::errors::ErrorCode;
@@ -8,7 +9,7 @@ use tigerchat_protocol::errors::ErrorCode;
 use super::commands::{self, Command, Outcome};
 use super::refusals::{give_up, refuse};
 use super::{pacing, queue};
-use crate::chat::{EDIT, MESSAGE, REACTION};
+use crate::chat::{EDIT, MENTIONS_MAX, MESSAGE, REACTION, unless_denied};
 use crate::failure::{Code, Result};
 use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
@@ -55,23 +56,20 @@ pub(super) async fn message(cx: &Context, event: &Event) -> Result {
         members["attachments"] = json!([file["id"]]);
         members["body"] = text::with_files(event.content(), json!([file]), cx.logged_in().await.body_max);
     }
-    let relation = &event.content()["m.relates_to"];
-    let answered =
-        relation["m.in_reply_to"]["event_id"].as_str().filter(|_| relation["is_falling_back"] != true);
-    let parent = answered.into_iter().chain(thread).find_map(|id| message_of(cx, id)).map_or(0, |it| it.0);
+    let parent = parent_of(cx, event, thread);
     let mut publish = |parent: u64, part| {
         members["parent"] = parent.into();
         let mapping = Mapping { thread: thread.map(String::from), ..mapping(cx, event, MESSAGE, parent) };
         Command { method: "publish", members: members.clone(), part, mapping: Some(mapping) }
     };
-    let result = commands::execute(cx, event, publish(parent, 0)).await;
+    let result = write(cx, event, event.content(), publish(parent, 0)).await;
     if result.as_ref().is_err_and(|it| it.is_lack_of_capacity()) {
         cx.link.waiting_file.replace(file.map(|it| (event.id.clone(), it)));
     }
     let mut outcome = result?;
     if matches!(&outcome, Outcome::Refused(it) if matches!(it.kind(), Some(ErrorCode::ParentUnknown | ErrorCode::PositionGone)))
     {
-        outcome = commands::execute(cx, event, publish(0, 1)).await?;
+        outcome = write(cx, event, event.content(), publish(0, 1)).await?;
     }
     let Outcome::Refused(failure) = outcome else { return Ok(()) };
     if failure.kind() == Some(ErrorCode::SlowMode) && pacing::postpone(cx, event, &failure).await? {
@@ -80,9 +78,46 @@ pub(super) async fn message(cx: &Context, event: &Event) -> Result {
     give_up(cx, event, None, failure).await
 }
 
+/// A thread's history has only the replies to its root, so the root comes before the message that is answered.
+fn parent_of(cx: &Context, event: &Event, thread: Option<&str>) -> u64 {
+    let relation = &event.content()["m.relates_to"];
+    let answered =
+        relation["m.in_reply_to"]["event_id"].as_str().filter(|_| relation["is_falling_back"] != true);
+    let answered = answered.and_then(|id| message_of(cx, id));
+
+    let root = thread.or_else(|| answered.as_ref()?.1.thread.as_deref()).and_then(|id| message_of(cx, id));
+    root.or(answered).map_or(0, |it| it.0)
+}
+
+/// Executes a `publish` or an `edit` with the mentions of `content`, or without them if the cluster does not take them.
+async fn write(cx: &Context, event: &Event, content: &Value, command: Command<'_>) -> Result<Outcome> {
+    let ids = content["m.mentions"]["user_ids"].as_array().into_iter().flatten();
+    let users = Vec::from_iter(ids.filter_map(|it| cx.names.name_of(it.as_str()?)).take(MENTIONS_MAX));
+    let replaces_list = command.method == "edit" && content["m.mentions"].is_object();
+    if users.is_empty() && !replaces_list {
+        return commands::execute(cx, event, command).await;
+    }
+
+    let mut mentioning = command.clone();
+    mentioning.members["mentions"] = users.into();
+    let result = commands::execute(cx, event, mentioning).await;
+    let (Ok(Outcome::Refused(failure)) | Err(failure)) = &result else { return result };
+    match failure.kind() {
+        Some(
+            ErrorCode::Malformed
+            | ErrorCode::UserNameInvalid
+            | ErrorCode::BodyTooLarge
+            | ErrorCode::FrameTooLarge
+            | ErrorCode::Unsupported
+            | ErrorCode::UpgradePending,
+        ) => commands::execute(cx, event, command).await,
+        _ => result,
+    }
+}
+
 async fn edit(cx: &Context, event: &Event, original: &str) -> Result {
-    let Some((seq, _)) = target(cx, event, original) else { return Ok(()) };
-    let content = &event.content()["m.new_content"];
+    let Some((seq, message)) = target(cx, event, original) else { return Ok(()) };
+    let content = &text::new_content(event.content(), message.parent > 0);
     let Some(mut body) = body(cx, content).await else { return Ok(()) };
     if text::is_file(content)
         && let Some(files) = cx.entry(seq).await?.map(|it| media::files_of(&it)).filter(|it| !it.is_empty())
@@ -90,7 +125,7 @@ async fn edit(cx: &Context, event: &Event, original: &str) -> Result {
         body = text::with_files(content, files.into(), cx.logged_in().await.body_max);
     }
     let (members, mapping) = (json!({"seq": seq, "body": body}), Some(mapping(cx, event, EDIT, seq)));
-    match commands::execute(cx, event, Command { method: "edit", members, part: 0, mapping }).await? {
+    match write(cx, event, content, Command { method: "edit", members, part: 0, mapping }).await? {
         Outcome::Refused(failure) => give_up(cx, event, Some(seq), failure).await,
         _ => Ok(()),
     }
@@ -109,7 +144,10 @@ pub(super) async fn reaction(cx: &Context, event: &Event) -> Result {
             let failure = Code::ReactionRepeated.failure("the user already has this reaction");
             give_up(cx, event, Some(seq), failure).await
         }
-        _ => Ok(()),
+        Outcome::Done => {
+            cx.settle_spelling(seq, emoji);
+            Ok(())
+        }
     }
 }
 
@@ -136,6 +174,9 @@ pub(super) async fn redaction(cx: &Context, event: &Event) -> Result {
     }
     match outcome {
         Some(Outcome::Refused(failure)) if failure.kind() != Some(ErrorCode::PositionGone) => {
+            if erase_removed(cx, seq, &mapping).await? {
+                return Ok(());
+            }
             refuse(cx, event, "a removal", failure).await
         }
         _ => {
@@ -143,6 +184,21 @@ pub(super) async fn redaction(cx: &Context, event: &Event) -> Result {
             Ok(())
         }
     }
+}
+
+/// A Matrix room decides about its own users' messages, also where its moderator has no role in TigerChat.
+/// Returns whether the entry is erased.
+async fn erase_removed(cx: &Context, seq: u64, mapping: &Mapping) -> Result<bool> {
+    if cx.names.is_ours(&mapping.sender) {
+        return Ok(false);
+    }
+    let target = cx.event(&cx.room_of(mapping), &mapping.event).await?;
+    if target.is_none_or(|it| it.redacted_by().is_none()) {
+        return Ok(false);
+    }
+
+    let erasure = unless_denied(cx.command::<Value>(None, "erase", json!({"seq": seq})).await)?;
+    Ok(erasure.inspect(|_| cx.retire(seq, true)).is_some())
 }
 
 pub(super) async fn name(cx: &Context, event: &Event) -> Result {

@@ -19,11 +19,12 @@ use crate::links::{Context, Next};
 use crate::matrix::event::Event;
 use crate::matrix::state::TOMBSTONE_EVENT;
 use crate::matrix::{LEVELS_EVENT, MEMBER_EVENT, MESSAGE_EVENT, NAME_EVENT, REACTION_EVENT};
-use crate::outbound::sending;
+use crate::outbound::{mentions, sending};
 use crate::output::{Direction, Report};
 use crate::owed::{accounts, redactions};
 use crate::recovery::anchors;
 use crate::scheduler::NEVER;
+use crate::text::POLL_EVENTS;
 
 pub(crate) async fn step(cx: &Context) -> Result<Next> {
     if !cx.link.is_checked.get() {
@@ -110,6 +111,7 @@ async fn handle(cx: &Context, event: &Event) -> Result {
     if !cx.has_seen(&event.id) {
         members::doubt_entry(cx, &cx.link, event);
         accounts::note_departure(cx, event);
+        mentions::note_member(cx, event);
         if !cx.names.is_ours(&event.sender) {
             carry(cx, event).await?;
         } else if !sending::recognize(cx, event) {
@@ -135,7 +137,8 @@ async fn conclude(cx: &Context, event: &str) -> Result {
 async fn carry(cx: &Context, event: &Event) -> Result {
     anchors::note_handled(cx, event);
     let is_live = event.redacted_by().is_none();
-    match (&*event.kind, event.state_key()) {
+    let kind = if POLL_EVENTS.contains(&&*event.kind) { MESSAGE_EVENT } else { &event.kind };
+    match (kind, event.state_key()) {
         _ if cx.mapping_of(&event.id).is_some() => {}
         (MESSAGE_EVENT | "m.sticker" | REACTION_EVENT, None)
             if is_live && pacing::follows_waiting(cx, event) => {}

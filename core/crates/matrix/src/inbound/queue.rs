@@ -11,6 +11,7 @@ use crate::links::{Context, Link};
 use crate::matrix::event::Event;
 use crate::output::Direction;
 use crate::owed::redactions;
+use crate::remote::invitations;
 use crate::scheduler::Task;
 use crate::shared::Shared;
 use crate::store::{number_of, ordered};
@@ -29,6 +30,7 @@ type Announced = (String, String);
 pub(crate) fn announce(shared: &Shared, event: &Event) {
     redactions::note_invitation(shared, event);
     late_redactions::announce(shared, event);
+    invitations::note_received(shared, event);
 
     let Some(link) = shared.link_of(event.room()).filter(|it| it.room != event.room()) else { return };
     let positions = link.table::<u64>(shared, POSITIONS);

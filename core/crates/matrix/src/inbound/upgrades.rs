@@ -5,6 +5,7 @@
 use crate::failure::{Code, Result, unless_refused};
 use crate::links::{Context, ReplacedRoom, create};
 use crate::matrix::event::Event;
+use crate::matrix::state::RoomState;
 use crate::outbound::sending;
 use crate::output::Report;
 use crate::owed::redactions;
@@ -17,7 +18,9 @@ pub(super) async fn follow(cx: &Context, tombstone: &Event) -> Result {
             .failure("the Matrix room has been replaced: unlink the room, and link it again"));
     }
     let via = Some(tombstone.server().into());
-    let (old, new) = (cx.matrix_room(), create::adopt(cx, room, via).await?);
+    let (old, new) = (cx.matrix_room(), create::adopt(cx, room, via, true).await?);
+    report_hidden_history(cx, &new).await?;
+
     cx.update(|it| {
         it.matrix_rooms.push(new.clone());
         let until = cx.unix() + cx.timing.hold;
@@ -28,6 +31,17 @@ pub(super) async fn follow(cx: &Context, tombstone: &Event) -> Result {
     cx.index.borrow_mut().insert(new.clone(), cx.link.clone());
     cx.report(Report::Upgraded(new));
     cx.restart().await
+}
+
+async fn report_hidden_history(cx: &Context, room: &str) -> Result {
+    let state = RoomState::read(cx, room).await?;
+    let visibility = state.content("m.room.history_visibility")["history_visibility"].as_str();
+    if matches!(visibility, Some("joined" | "invited")) {
+        cx.add_notice("This room hides its history, so messages from before the bridge's arrival are not copied to TigerChat.");
+        cx.add_chat_notice("The Matrix room has been upgraded. Messages from before the bridge's arrival in the new room are not copied.");
+        cx.totals.borrow_mut().gaps += 1;
+    }
+    Ok(())
 }
 
 /// Redacts the events that were on their way to a room when it was replaced.

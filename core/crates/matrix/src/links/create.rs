@@ -13,7 +13,7 @@ use crate::chat::{Page, RoomInfo};
 use crate::failure::{Code, Result, unless_refused};
 use crate::matrix::Request;
 use crate::matrix::state::{self, RoomState};
-use crate::output::Output;
+use crate::output::{Direction, Output};
 use crate::recovery::{Recovery, registry};
 use crate::scheduler::{NEVER, Task};
 use crate::shared::{Port, Shared};
@@ -26,6 +26,7 @@ pub(crate) struct Order {
     pub(crate) ticket: u64,
     pub(crate) room: String,
     pub(crate) to: Option<String>,
+    pub(crate) via: Option<String>,
 }
 
 /// One at a time, so that two orders cannot link the same room.
@@ -58,7 +59,7 @@ async fn link_and_list(port: &Port, order: &Order) -> Result<Rc<Link>> {
     Ok(link)
 }
 
-async fn link(port: &Port, Order { room, to, .. }: &Order) -> Result<Rc<Link>> {
+async fn link(port: &Port, Order { room, to, via, .. }: &Order) -> Result<Rc<Link>> {
     if let Some(link) = port.link_of(room).filter(|it| it.room == *room) {
         let (address, is_created) = (link.record().address.clone(), link.record().is_created);
         let is_same = to.as_ref().map_or(is_created, |to| *to == address || *to == link.matrix_room());
@@ -86,7 +87,7 @@ async fn link(port: &Port, Order { room, to, .. }: &Order) -> Result<Rc<Link>> {
     let is_private = check_room(room, &info, to.is_some())?;
     port.check_rights(room).await?;
     let (matrix_room, address) = match to {
-        Some(to) => (adopt(port, to, None).await?, to.clone()),
+        Some(to) => (adopt(port, to, via.clone(), false).await?, to.clone()),
         None => create(port, room, &info).await?,
     };
     let tag = format!("{:016x}", port.random());
@@ -127,6 +128,24 @@ async fn link(port: &Port, Order { room, to, .. }: &Order) -> Result<Rc<Link>> {
     Ok(link)
 }
 
+pub(crate) fn set_admin(shared: &Shared, room: &str, admin: Option<&str>) -> Result {
+    let link = shared.link_of(room).filter(|it| it.room == room);
+    let link = link.ok_or_else(|| Code::NotLinked.failure("the room has no link"))?;
+    if !link.record().is_created {
+        return Err(Code::AdminUnfit.failure("an existing or upgraded Matrix room has its own admins"));
+    }
+    if admin.is_some_and(|it| !shared.names.is_matrix_user(it)) {
+        return Err(
+            Code::AdminUnfit.failure("the admin must be a Matrix user, and neither the bot nor a ghost")
+        );
+    }
+
+    link.update(shared, |it| it.admin = admin.map(String::from));
+    link.compare_at.set(0);
+    shared.wake(Task::Link(link.id, Direction::ToMatrix));
+    Ok(())
+}
+
 pub(crate) fn links_made(shared: &Shared) -> u64 {
     shared.tables.table("bridge").get("links").unwrap_or(0)
 }
@@ -163,15 +182,26 @@ async fn create(port: &Port, room: &str, info: &RoomInfo) -> Result<(String, Str
     Ok((id, alias))
 }
 
-/// Joins an existing room, and returns its id if it can be linked. `via` is the server of an upgrade that leads there.
-pub(crate) async fn adopt(port: &Port, address: &str, via: Option<String>) -> Result<String> {
-    let (bot, is_upgrade) = (port.names.bot(), via.is_some());
+/// Joins an existing room, and returns its id if it can be linked. `via` is a server that is in the room.
+pub(crate) async fn adopt(
+    port: &Port,
+    address: &str,
+    via: Option<String>,
+    is_upgrade: bool,
+) -> Result<String> {
+    let bot = port.names.bot();
+    let advice = match via {
+        _ if is_upgrade => "invite it to the upgraded room",
+        None if address.starts_with('!') => {
+            "check the id, name a server of the room with --via, or invite it"
+        }
+        _ => "check the address, or invite it",
+    };
+
     let id = port.create(Request::Join { sender: bot.clone(), room: address.into(), via }).await;
     let id = id.map_err(|failure| match failure {
-        failure if failure.is_refusal() => Code::MatrixRoomUnfit.failure(format_args!(
-            "{bot} cannot join the Matrix room: check the address, or invite it ({})",
-            failure.message
-        )),
+        failure if failure.is_refusal() => Code::MatrixRoomUnfit
+            .failure(format_args!("{bot} cannot join the Matrix room: {advice} ({})", failure.message)),
         failure => failure,
     })?;
     let state = RoomState::read(port, &id).await?;

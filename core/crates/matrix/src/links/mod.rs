@@ -3,6 +3,7 @@
 pub(crate) mod create;
 pub(crate) mod mappings;
 pub(crate) mod remove;
+mod spellings;
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -16,9 +17,11 @@ use serde::{Deserialize, Serialize};
 use self::mappings::Mapping;
 use crate::failure::{Failure, Result};
 use crate::inbound::{late_redactions, pacing, queue};
+use crate::outbound::mentions::Readers;
 use crate::output::{Direction, LinkStatus, Output, Report};
 use crate::owed::{self, redactions};
 use crate::recovery::{self, Recovery, Survey};
+use crate::remote::invitations::Awaited;
 use crate::scheduler::Task;
 use crate::shared::{Port, Shared};
 use crate::store::{Table, number_of, ordered};
@@ -34,6 +37,9 @@ pub(crate) struct Record {
     /// Whether the bridge has created the Matrix room, and so decides all of its state.
     pub(crate) is_created: bool,
     pub(crate) address: String,
+    /// The Matrix user who administers a created room.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) admin: Option<String>,
     /// Whether the events of expired entries are redacted.
     #[serde(default)]
     pub(crate) redacts_expired: bool,
@@ -117,6 +123,9 @@ pub(crate) struct Link {
     pub(crate) is_checked: Cell<bool>,
     pub(crate) compare_at: Cell<u64>,
     pub(crate) bot_level: Cell<i64>,
+    /// The users who outrank every power level.
+    pub(crate) creators: RefCell<Vec<String>>,
+    pub(crate) readers: RefCell<Readers>,
     /// How often the homeserver has called the reaction in flight a duplicate.
     pub(crate) duplicates: Cell<u32>,
     /// The last file that went to Matrix, with its URI there unless it could not be copied.
@@ -125,8 +134,7 @@ pub(crate) struct Link {
     pub(crate) failed_fetches: Cell<u32>,
     /// An entry that the room is known to have.
     pub(crate) head: Cell<u64>,
-    /// The failures in a row, and the time of the last.
-    pub(crate) failed_invitations: RefCell<BTreeMap<String, (u32, u64)>>,
+    pub(crate) invitations: RefCell<Awaited>,
     /// For slow mode, when each Matrix user has written their last message that was carried.
     pub(crate) last_messages: RefCell<BTreeMap<String, u64>>,
     /// The Matrix event that waits for capacity, with the file that has been uploaded for it.
@@ -198,6 +206,7 @@ impl Link {
         self.compare_at.set(0);
         self.head.set(0);
         self.survey.take();
+        self.readers.take();
         self.owed.take();
         self.late_redactions.take();
         self.health.take();

@@ -15,10 +15,11 @@ use crate::inbound::upgrades;
 use crate::matrix::event::is_present;
 use crate::matrix::state::{RoomState, TOMBSTONE_EVENT};
 use crate::matrix::{Change, Request};
-use crate::outbound::{erasures, notice_body, sending};
+use crate::outbound::{erasures, levels, notice_body, origins, sending};
 use crate::output::Report;
 use crate::owed::{expiry, redactions};
 use crate::recovery::{registry, unplaced};
+use crate::remote::invitations;
 use crate::shared::Shared;
 use crate::store::ordered;
 
@@ -67,6 +68,7 @@ pub(crate) async fn step(cx: &Context) -> Result<Next> {
 /// Carries a page's erasures, and after the last page sends a notice.
 async fn finish_room(cx: &Context) -> Result<Next> {
     unless_refused(sending::resolve(cx).await)?;
+    origins::read_earlier(cx).await?;
     let next = cx.record().next;
     let page = match cx.entries_from(next).await {
         Err(failure) if failure.kind() == Some(ErrorCode::PositionGone) => {
@@ -77,12 +79,14 @@ async fn finish_room(cx: &Context) -> Result<Next> {
     for entry in page.messages.iter().filter(|it| it.kind == ERASURE) {
         erasures::carry(cx, entry).await?;
     }
+    page.messages.iter().for_each(|it| origins::note(cx, it));
     let next = page.messages.last().map_or(next, |it| it.seq + 1);
     cx.update(|it| (it.next, it.sending) = (next, None));
     if next <= page.head && !page.messages.is_empty() {
         return Ok(Next::Continue);
     }
     expiry::erase_users(cx).await?;
+    origins::end_mirrored(cx).await?;
     let body = notice_body("This room is no longer bridged to Matrix.");
     cx.command::<Value>(None, "publish", json!({"body": body, "idempotency_key": cx.unique("end")})).await?;
     Ok(Next::Wait(0))
@@ -127,6 +131,7 @@ async fn redact_last(cx: &Context) -> Result<bool> {
 }
 
 async fn leave(cx: &Context, removes_all: bool) -> Result {
+    invitations::await_all(cx).await;
     redactions::settle(cx).await?;
 
     let (room, bot) = (cx.matrix_room(), cx.names.bot());
@@ -135,6 +140,7 @@ async fn leave(cx: &Context, removes_all: bool) -> Result {
     }
     leave_replaced(cx).await?;
     let state = withdraw_ghosts(cx, &room).await?;
+    levels::restore(cx, &state).await?;
     // No late send of a ghost can arrive any more, and the other servers still get redactions.
     unless_refused(sending::redact_strays(cx).await)?;
     redactions::settle(cx).await?;

@@ -75,6 +75,7 @@ pub enum Request {
         change: Change,
     },
     /// With the type of a redaction, it redacts the event that `content` names in `redacts`.
+    /// With the type of a member event, `sender` leaves with the `reason` in `content`.
     Send {
         sender: String,
         room: String,

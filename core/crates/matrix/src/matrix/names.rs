@@ -57,6 +57,11 @@ impl Names {
         self.ghost_localpart(id).is_some() || id == self.bot()
     }
 
+    /// Whether it is a user of the bridge's own homeserver.
+    pub(crate) fn is_local(&self, id: &str) -> bool {
+        id.split_once(':').is_some_and(|it| it.1 == self.server)
+    }
+
     /// Whether a TigerChat name is that of a real Matrix user.
     pub(crate) fn is_matrix_user(&self, name: &str) -> bool {
         let parts = name.strip_prefix('@').and_then(|it| it.split_once(':'));

@@ -9,12 +9,13 @@ use serde_json::{Value, json};
 
 use super::event::Event;
 use super::{LEVELS_EVENT, MESSAGE_EVENT, NAME_EVENT, REDACTION_EVENT, Request};
-use crate::chat::Standing;
 use crate::failure::{Code, Result};
 use crate::shared::Port;
 
 pub(crate) const MODERATOR: i64 = 50;
-const SILENT: i64 = -1;
+/// Below the bot, so that the bot can take it back.
+pub(crate) const ADMIN: i64 = 90;
+pub(crate) const SILENT: i64 = -1;
 const ENCRYPTION_EVENT: &str = "m.room.encryption";
 pub(crate) const TOMBSTONE_EVENT: &str = "m.room.tombstone";
 /// The settings that keep a room private: the event, its member, and its value.
@@ -39,6 +40,19 @@ pub(crate) fn created_levels() -> Value {
     })
 }
 
+/// The power levels of a created room that has an admin. Nothing that they allow can open a private room.
+pub(crate) fn administered_levels(is_private: bool) -> Value {
+    let mut levels = created_levels();
+    levels["state_default"] = ADMIN.into();
+    levels["notifications"]["room"] = ADMIN.into();
+    levels["events"]["m.room.server_acl"] = ADMIN.into();
+    if !is_private {
+        levels["invite"] = ADMIN.into();
+        levels["events"][TOMBSTONE_EVENT] = ADMIN.into();
+    }
+    levels
+}
+
 pub(crate) fn creation(is_private: bool, title: &str) -> Request {
     let settings = if is_private { &PRIVACY[..] } else { &PRIVACY[2..] };
     let mut state = vec![(NAME_EVENT, json!({"name": title}))];
@@ -53,16 +67,6 @@ pub(crate) fn level(value: &Value) -> Option<i64> {
 
 pub(crate) fn user_level(levels: &Value, user: &str) -> i64 {
     level(&levels["users"][user]).or(level(&levels["users_default"])).unwrap_or(0)
-}
-
-/// The level for a standing, or `None` for the room's default. It stays below the bot's, which could not lower it again.
-pub(crate) fn level_for(standing: &Standing, bot: i64) -> Option<i64> {
-    match &*standing.role {
-        _ if standing.muted => Some(SILENT),
-        "reader" => Some(SILENT),
-        "moderator" | "owner" => Some(MODERATOR.min(bot - 1)),
-        _ => None,
-    }
 }
 
 #[derive(Debug, Default)]
@@ -106,13 +110,19 @@ impl RoomState {
     }
 
     /// From room version 12 on, the creators outrank every level.
+    pub(crate) fn supreme_creators(&self) -> Vec<String> {
+        let Some(create) = self.setting("m.room.create") else { return Vec::new() };
+        let version = create.content()["room_version"].as_str().unwrap_or("1");
+        if version.parse().is_ok_and(|it: u32| it < 12) {
+            return Vec::new();
+        }
+
+        let others = create.content()["additional_creators"].as_array().into_iter().flatten();
+        others.filter_map(Value::as_str).chain([&*create.sender]).map(String::from).collect()
+    }
+
     pub(crate) fn level_of(&self, user: &str) -> i64 {
-        let is_supreme = self.setting("m.room.create").is_some_and(|create| {
-            let version = create.content()["room_version"].as_str().unwrap_or("1");
-            let mut others = create.content()["additional_creators"].as_array().into_iter().flatten();
-            !version.parse().is_ok_and(|it: u32| it < 12)
-                && (create.sender == user || others.any(|it| it == user))
-        });
+        let is_supreme = self.supreme_creators().iter().any(|it| it == user);
         if is_supreme { i64::MAX } else { user_level(self.content(LEVELS_EVENT), user) }
     }
 
@@ -127,7 +137,9 @@ impl RoomState {
             return unfit("the Matrix room is encrypted, and the bridge carries only plain text");
         }
         if self.is_replaced() {
-            return unfit("the Matrix room has been replaced by an upgrade");
+            return unfit(&format!(
+                "the Matrix room has been replaced by an upgrade: invite {bot} to the new room, and give it its power level there"
+            ));
         }
         let is_open = |(kind, member, value): &(&str, &str, &str)| self.content(kind)[member] != *value;
         if let Some((kind, member, value)) = PRIVACY.iter().find(|it| is_private && is_open(it)) {

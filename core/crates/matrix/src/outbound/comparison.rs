@@ -7,18 +7,15 @@ use alloc::vec::Vec;
 use serde_json::{Value, json};
 
 use super::members::{self, Cause};
-use super::{ghosts, titles};
+use super::{ghosts, levels, mentions, origins, titles};
 use crate::chat::{Standing, unless_denied};
 use crate::failure::{Code, Result, unless_refused};
 use crate::links::Context;
 use crate::links::mappings::SEEN_FOR;
 use crate::matrix::event::{Event, is_present};
-use crate::matrix::state::{RoomState, created_levels, level_for};
+use crate::matrix::state::RoomState;
 use crate::matrix::{LEVELS_EVENT, NAME_EVENT, Request};
 use crate::output::Direction;
-
-/// The most doublings of the pause between two invitations of one user.
-const DOUBLINGS_MAX: u32 = 8;
 
 pub(super) async fn compare(cx: &Context) -> Result {
     // The other task may ask for the next comparison during this one.
@@ -46,11 +43,15 @@ async fn check_and_repair(cx: &Context) -> Result {
     let state = RoomState::read(cx, &room).await?;
     let verdict = state.check(&bot, is_private);
     cx.link.bot_level.set(state.level_of(&bot));
+    cx.link.creators.replace(state.supreme_creators());
     if verdict.is_err() {
         // The other task follows an upgrade when it has read the old room up to there.
         set_checked(cx, state.is_replaced() && !is_private);
         return verdict;
     }
+
+    state.members.values().for_each(|it| mentions::note_member(cx, it));
+    origins::read_earlier(cx).await?;
     let standings = standings(cx, &state).await?;
     let mut ghosts = Vec::new();
     for (id, standing) in &standings {
@@ -92,16 +93,17 @@ fn set_checked(cx: &Context, is_checked: bool) {
     }
 }
 
-/// By Matrix id, the users that either side knows. The members of an open room who have no ghost there are left out.
+/// By Matrix id, the users that either side knows. The members who have no ghost there are left out.
 async fn standings(cx: &Context, state: &RoomState) -> Result<BTreeMap<String, Standing>> {
     let with_levels = state.content(LEVELS_EVENT)["users"].as_object().into_iter().flat_map(|it| it.keys());
     let unlisted =
         |id: &String| Some((id.clone(), Standing { user: cx.names.name_of(id)?, ..Standing::default() }));
-    let mut all: BTreeMap<_, _> = state.members.keys().chain(with_levels).filter_map(unlisted).collect();
-    let is_private = cx.record().is_private;
+    let admin = cx.record().admin.clone();
+    let mut all: BTreeMap<_, _> =
+        state.members.keys().chain(with_levels).chain(&admin).filter_map(unlisted).collect();
     cx.visit_members(|standing| {
         let id = cx.names.id_of(&standing.user);
-        if let Some(id) = id.filter(|id| is_private || *id == standing.user || all.contains_key(id)) {
+        if let Some(id) = id.filter(|id| *id == standing.user || all.contains_key(id)) {
             all.insert(id, standing);
         }
     })
@@ -124,45 +126,29 @@ fn difference(cx: &Context, id: &str, standing: &Standing, event: Option<&Event>
     } else if membership == "ban" {
         (is_ours || (record.is_created && is_handled)).then_some(restored)
     } else if standing.is_member() {
-        let is_missing = if is_ghost { membership != "join" } else { !is_present(membership) };
-        let is_wanted = !is_ghost || record.is_private;
-        (is_missing && is_wanted && is_handled && may_invite(cx, id)).then_some(Cause::Added)
+        let is_missing = !is_ghost && !is_present(membership);
+        (is_missing && is_handled && origins::may_invite(cx, id)).then_some(Cause::Added)
     } else if !is_present(membership) {
         None
     } else if is_ghost {
         // A backend can write in a private room without being a member.
         (record.is_private && record.has_missed).then_some(Cause::Removed)
-    } else if record.is_private || (record.is_created && membership == "invite") {
+    } else if members::is_for_members(cx, membership) {
         Some(Cause::Doubt)
     } else {
         (membership == "join").then_some(Cause::Present)
     }
 }
 
-fn may_invite(cx: &Context, id: &str) -> bool {
-    let failed = cx.link.failed_invitations.borrow();
-    let pause = |count: u32| (cx.timing.compare / 2) << (count - 1).min(DOUBLINGS_MAX);
-    failed.get(id).is_none_or(|(count, at)| cx.now() >= at + pause(*count))
-}
-
 async fn repair_levels(cx: &Context, state: &RoomState, standings: &BTreeMap<String, Standing>) -> Result {
-    let current = state.content(LEVELS_EVENT);
-    let mut levels = current.clone();
-    if cx.record().is_created {
-        levels = created_levels();
-        levels["users"] = current["users"].clone();
-    }
-    for (id, standing) in standings {
-        let is_absent_ghost = *id != standing.user && !is_present(state.membership(id));
-        if !is_absent_ghost || level_for(standing, i64::MAX).is_none() {
-            members::set_level(cx, &mut levels, id, standing);
-        }
+    let mut standings = standings.clone();
+    for (id, standing) in &mut standings {
         members::compare_when_unmuted(cx, standing);
+
+        let is_absent_ghost = *id != standing.user && !is_present(state.membership(id));
+        if is_absent_ghost && standing.moderates() {
+            standing.role.clear();
+        }
     }
-    // A homeserver adds members of its own.
-    let differs = levels.as_object().is_some_and(|it| it.iter().any(|(name, value)| current[name] != *value));
-    if differs {
-        unless_refused(cx.set_state(LEVELS_EVENT, levels).await)?;
-    }
-    Ok(())
+    levels::repair(cx, state, &standings).await
 }

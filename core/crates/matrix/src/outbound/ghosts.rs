@@ -1,4 +1,6 @@
 //! Ghosts, the Matrix users that stand for TigerChat's users.
+//!
+//! Invariant: a ghost enters a room only in order to send, so Matrix does not learn who only reads.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -6,6 +8,7 @@ use alloc::vec::Vec;
 use serde::Deserialize;
 use serde_json::json;
 
+use super::levels;
 use super::members::{self, Cause};
 use crate::chat::unless_denied;
 use crate::failure::{Result, unless_refused};
@@ -78,7 +81,7 @@ async fn register(cx: &Context, ghost: &str) -> Result {
 }
 
 /// Fails with the homeserver's refusal.
-pub(super) async fn join(cx: &Context, user: &str, ghost: &str) -> Result {
+async fn join(cx: &Context, user: &str, ghost: &str) -> Result {
     keep_name(cx, user).await?;
     let request = Request::Join { sender: ghost.into(), room: cx.matrix_room(), via: None };
     let is_private = cx.record().is_private;
@@ -92,10 +95,10 @@ pub(super) async fn join(cx: &Context, user: &str, ghost: &str) -> Result {
 /// Lets a ghost send, as far as its user's standing allows.
 pub(super) async fn repair(cx: &Context, user: &str) -> Result {
     let Some(ghost) = cx.names.ghost(user) else { return Ok(()) };
-    if unless_refused(join(cx, user, &ghost).await)?.is_some() {
-        return members::apply_level(cx, &ghost, &cx.standing(user).await?).await;
+    if unless_refused(join(cx, user, &ghost).await)?.is_none() {
+        register(cx, &ghost).await?;
+        members::apply(cx, user, Cause::Added).await?;
+        join(cx, user, &ghost).await?;
     }
-    register(cx, &ghost).await?;
-    members::apply(cx, user, Cause::Added).await?;
-    join(cx, user, &ghost).await
+    levels::apply(cx, &ghost, &cx.standing(user).await?).await
 }

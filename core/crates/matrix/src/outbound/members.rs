@@ -10,15 +10,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tigerchat_protocol::errors::ErrorCode;
 
-use super::ghosts;
+use super::{ghosts, levels, origins};
 use crate::chat::{Entry, Standing, unless_denied};
-use crate::failure::{Code, Result, unless_refused};
+use crate::failure::{Code, Result};
 use crate::inbound::{self, commands};
 use crate::links::{Context, Link};
-use crate::matrix::event::is_present;
-use crate::matrix::state::{level, level_for, user_level};
-use crate::matrix::{Change, LEVELS_EVENT, MEMBER_EVENT};
+use crate::matrix::event::{Event, is_present};
+use crate::matrix::state::RoomState;
+use crate::matrix::{Change, MEMBER_EVENT};
 use crate::output::{Direction, Report};
+use crate::remote::invitations;
 use crate::scheduler::Task;
 use crate::shared::Shared;
 use crate::store::Table;
@@ -32,7 +33,7 @@ const DEFERRED: &str = "deferred";
 pub(crate) enum Cause {
     /// Only bans, levels and the privacy of the room are enforced.
     Doubt,
-    /// A member is also invited, and a ban is lifted.
+    /// A Matrix member is also invited, and a ban is lifted.
     Added,
     /// A user who is no member also leaves an open room, and a ban is lifted.
     Removed,
@@ -40,28 +41,30 @@ pub(crate) enum Cause {
     Present,
 }
 
-/// What TigerChat has decided about a user. In an existing Matrix room the bridge lifts only that, and not what the room's own
-/// moderators have decided.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Imposed {
-    Ban,
-    Level,
+/// By user, the event of a ban from Matrix that has become a ban in TigerChat.
+fn carried_bans(cx: &Context) -> Table<'_, String> {
+    cx.table("carried-bans")
 }
 
-fn imposed(cx: &Context, what: Imposed) -> Table<'_, bool> {
-    cx.table(["bans", "levels"][what as usize])
+pub(crate) fn note_carried_ban(cx: &Context, ban: &Event) {
+    carried_bans(cx).put(ban.state_key().unwrap_or_default(), &ban.id);
 }
 
-fn is_imposed(cx: &Context, what: Imposed, id: &str) -> bool {
-    cx.record().is_created || imposed(cx, what).get(id).is_some()
-}
-
-pub(crate) fn note_imposed(cx: &Context, what: Imposed, id: &str, holds: bool) {
-    match (holds, imposed(cx, what).get(id)) {
-        (true, None) => imposed(cx, what).put(id, &true),
-        (false, Some(_)) => imposed(cx, what).delete(id),
-        _ => {}
+/// An existing room keeps the bans of its own moderators.
+async fn may_lift_ban(cx: &Context, id: &str) -> Result<bool> {
+    if cx.record().is_created {
+        return Ok(true);
     }
+
+    let state = RoomState::read(cx, &cx.matrix_room()).await?;
+    let Some(ban) = state.members.get(id) else { return Ok(false) };
+    Ok(cx.names.is_ours(&ban.sender) || carried_bans(cx).get(id).as_ref() == Some(&ban.id))
+}
+
+/// Whether only members may have this membership in the Matrix room.
+pub(super) fn is_for_members(cx: &Context, membership: &str) -> bool {
+    let record = cx.record();
+    record.is_private || (record.is_created && record.admin.is_none() && membership == "invite")
 }
 
 /// Stores that a user must be looked at. Ghosts can wait, because they read nothing, and may have entries left to send.
@@ -116,6 +119,8 @@ pub(super) async fn carry(cx: &Context, entry: &Entry) -> Result {
 
 pub(super) async fn apply(cx: &Context, user: &str, cause: Cause) -> Result {
     let Some(id) = cx.names.id_of(user) else { return Ok(()) };
+    invitations::await_outdated(cx, user).await?;
+
     let content = match cx.state(MEMBER_EVENT, &id).await {
         // It is no valid Matrix id.
         Err(failure) if failure.errcode == "M_INVALID_PARAM" => return Ok(()),
@@ -123,23 +128,18 @@ pub(super) async fn apply(cx: &Context, user: &str, cause: Cause) -> Result {
     };
     let (standing, membership) =
         (cx.standing(user).await?, content["membership"].as_str().unwrap_or_default());
-    let (is_ghost, is_private, is_created) = (id != user, cx.record().is_private, cx.record().is_created);
+    let is_ghost = id != user;
     compare_when_unmuted(cx, &standing);
-    let was_ours = is_imposed(cx, Imposed::Ban, &id);
-    if membership == "ban"
-        && !standing.is_banned()
-        && was_ours
-        && matches!(cause, Cause::Added | Cause::Removed)
-    {
+
+    let mut is_absent = matches!(membership, "" | "leave");
+    let is_readmitted = !standing.is_banned() && matches!(cause, Cause::Added | Cause::Removed);
+    if membership == "ban" && is_readmitted && may_lift_ban(cx, &id).await? {
         change(cx, &id, Change::Unban).await?;
-    } else if standing.is_banned() || membership != "ban" {
-        note_imposed(cx, Imposed::Ban, &id, standing.is_banned());
+        is_absent = true;
     }
-    let is_unwanted = match cause {
-        Cause::Removed => true,
-        _ => !is_ghost && (is_private || (is_created && membership == "invite")),
-    };
-    let mut is_in = is_present(membership);
+
+    let is_unwanted = cause == Cause::Removed || (!is_ghost && is_for_members(cx, membership));
+    let is_in = is_present(membership);
     if standing.is_banned() {
         if membership != "ban" && !(is_ghost && membership.is_empty()) {
             change(cx, &id, Change::Ban).await?;
@@ -150,9 +150,7 @@ pub(super) async fn apply(cx: &Context, user: &str, cause: Cause) -> Result {
             // The user may have been deleted.
             ghosts::update_names(cx, &[user.into()]).await?;
         }
-    } else if standing.is_member() && cause == Cause::Added && is_ghost && membership != "join" {
-        is_in = unless_refused(ghosts::join(cx, user, &id).await)?.is_some();
-    } else if standing.is_member() && cause == Cause::Added && !is_in {
+    } else if standing.is_member() && cause == Cause::Added && !is_ghost && is_absent {
         invite(cx, &id).await?;
     } else if !standing.is_member() && cause == Cause::Present && membership == "join" {
         return add_present(cx, user).await;
@@ -160,7 +158,7 @@ pub(super) async fn apply(cx: &Context, user: &str, cause: Cause) -> Result {
     if is_ghost && !is_in {
         return Ok(());
     }
-    apply_level(cx, &id, &standing).await
+    levels::apply(cx, &id, &standing).await
 }
 
 /// The end of a mute has no entry.
@@ -174,7 +172,9 @@ pub(super) fn compare_when_unmuted(cx: &Context, standing: &Standing) {
 async fn change(cx: &Context, id: &str, change: Change) -> Result {
     match cx.change_member(id, change).await {
         Err(failure) if failure.is_refusal() => {
-            let is_secret = change != Change::Unban && cx.record().is_private && !cx.names.is_ours(id);
+            let is_secret = matches!(change, Change::Kick | Change::Ban)
+                && cx.record().is_private
+                && !cx.names.is_ours(id);
             if is_secret
                 && is_present(cx.state(MEMBER_EVENT, id).await?["membership"].as_str().unwrap_or_default())
             {
@@ -191,23 +191,17 @@ async fn change(cx: &Context, id: &str, change: Change) -> Result {
     }
 }
 
-/// It needs the user's own server, which must not stop the room. A later comparison tries again.
 async fn invite(cx: &Context, id: &str) -> Result {
-    let Err(failure) = cx.change_member(id, Change::Invite).await else {
-        cx.link.failed_invitations.borrow_mut().remove(id);
+    if !origins::may_invite(cx, id) {
         return Ok(());
-    };
-    if failure.is(Code::HomeserverRateLimited) {
-        return Err(failure);
     }
-    let mut failed = cx.link.failed_invitations.borrow_mut();
-    let (count, at) = failed.entry(id.into()).or_default();
-    (*count, *at) = (*count + 1, cx.now());
-    // Without an answer, the fault may be that of the bridge's own homeserver.
-    if failure.errcode.is_empty() && *count == 1 {
-        return Err(failure);
+
+    // The next message may mention them.
+    cx.link.readers.borrow_mut().entry(id.into()).or_default();
+    if cx.names.is_local(id) {
+        return change(cx, id, Change::Invite).await;
     }
-    cx.report(Report::MemberUnchanged(id.into(), failure));
+    invitations::order(cx, id);
     Ok(())
 }
 
@@ -217,38 +211,8 @@ async fn add_present(cx: &Context, user: &str) -> Result {
     match cx.command::<Value>(Some(user), "member_set", members).await {
         Err(failure) if failure.kind() == Some(ErrorCode::RateLimited) => Ok(()),
         result => match unless_denied(result)? {
-            Some(_) => inbound::members::set_name(cx, user).await,
+            Some(_) => inbound::members::copy_name(cx, user).await,
             None => Ok(()),
         },
     }
-}
-
-pub(super) async fn apply_level(cx: &Context, id: &str, standing: &Standing) -> Result {
-    let mut levels = cx.state(LEVELS_EVENT, "").await?;
-    if set_level(cx, &mut levels, id, standing) {
-        unless_refused(cx.set_state(LEVELS_EVENT, levels).await)?;
-    }
-    Ok(())
-}
-
-/// Returns whether it has changed `levels`.
-pub(super) fn set_level(cx: &Context, levels: &mut Value, id: &str, standing: &Standing) -> bool {
-    let (bot, current) = (cx.link.bot_level.get(), level(&levels["users"][id]));
-    let wanted = level_for(standing, bot);
-    let is_theirs = wanted.is_none() && !is_imposed(cx, Imposed::Level, id);
-    if wanted.is_some() || current.is_none() {
-        note_imposed(cx, Imposed::Level, id, wanted.is_some());
-    }
-    if current == wanted || is_theirs || user_level(levels, id) >= bot {
-        return false;
-    }
-    let Some(users) = levels.as_object_mut().map(|it| it.entry("users").or_insert_with(|| json!({}))) else {
-        return false;
-    };
-    let Some(users) = users.as_object_mut() else { return false };
-    match wanted {
-        Some(level) => users.insert(String::from(id), level.into()),
-        None => users.remove(id),
-    };
-    true
 }

@@ -5,13 +5,14 @@ use alloc::vec::Vec;
 
 use serde_json::{Value, json};
 
-use super::{erasures, ghosts, sending};
+use super::{erasures, ghosts, mentions, sending};
 use crate::chat::{EDIT, Entry, MESSAGE, REACTION};
 use crate::failure::{Code, Failure, Result};
 use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
 use crate::matrix::state::RoomState;
 use crate::output::{Direction, Report};
+use crate::remote::invitations;
 use crate::{media, text};
 
 /// How often a reaction is sent again although the homeserver says that it has it.
@@ -35,6 +36,7 @@ pub(super) async fn carry(cx: &Context, entry: &Entry) -> Result {
     if entry.seq < cx.record().recovery.last_sent && !entry.is_withdrawal() {
         return Ok(());
     }
+    invitations::await_new(cx).await;
     carry_first(cx, entry).await?;
     let files = if entry.kind == MESSAGE { media::files_of(entry) } else { Vec::new() };
     while let Some(mut mapping) = cx.mapping(entry.seq).filter(|it| it.room == cx.room_index())
@@ -142,6 +144,7 @@ async fn attempt(cx: &Context, entry: &Entry, parent: Option<&Mapping>, way: Way
         Way::Bot | Way::BotWithoutThread => {}
     }
     let file = first_file(cx, entry, parent).await?;
+    let mentioned = if entry.kind == MESSAGE { mentions::of(cx, entry, parent).await? } else { Vec::new() };
     if cx.mapping(entry.seq).is_some() {
         return Ok(true);
     }
@@ -158,10 +161,14 @@ async fn attempt(cx: &Context, entry: &Entry, parent: Option<&Mapping>, way: Way
     if let Some(file) = file {
         content = media::with_caption(file, &content);
     }
+    if !mentioned.is_empty() {
+        content["m.mentions"] = json!({"user_ids": mentioned});
+    }
+
     match parent.filter(|_| !matches!(way, Way::GhostWithoutThread | Way::BotWithoutThread)) {
         Some(parent) if entry.kind == EDIT => content = text::replacement(&parent.event, content),
         Some(parent) if entry.kind == REACTION => {
-            let emoji: String = entry.body()["emoji"].as_str().unwrap_or_default().into();
+            let emoji = cx.settle_spelling(entry.parent, entry.body()["emoji"].as_str().unwrap_or_default());
             mapping.reaction = reaction_of(&entry.author, &emoji);
             content =
                 json!({"m.relates_to": {"rel_type": "m.annotation", "event_id": parent.event, "key": emoji}});

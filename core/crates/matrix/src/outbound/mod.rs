@@ -5,8 +5,11 @@
 mod comparison;
 pub(crate) mod erasures;
 pub(crate) mod ghosts;
+pub(crate) mod levels;
 pub(crate) mod members;
+pub(crate) mod mentions;
 mod messages;
+pub(crate) mod origins;
 pub(crate) mod position;
 mod removed_files;
 pub(crate) mod sending;
@@ -89,6 +92,7 @@ async fn advance(cx: &Context) -> Result<Next> {
 }
 
 async fn carry(cx: &Context, entry: &Entry) -> Result {
+    origins::note(cx, entry);
     if matches!(entry.kind, ERASURE | MEMBER) {
         users::suspect(cx, &entry.author);
     }

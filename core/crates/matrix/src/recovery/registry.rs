@@ -28,6 +28,8 @@ struct Listing {
     is_private: bool,
     is_created: bool,
     address: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    admin: Option<String>,
     #[serde(default)]
     redacts_expired: bool,
     matrix_rooms: Vec<String>,
@@ -47,6 +49,7 @@ impl Listing {
             is_private: record.is_private,
             is_created: record.is_created,
             address: record.address.clone(),
+            admin: record.admin.clone(),
             redacts_expired: record.redacts_expired,
             matrix_rooms: record.matrix_rooms.clone(),
             tag: record.tag.clone(),
@@ -65,6 +68,7 @@ impl Listing {
             is_private: self.is_private,
             is_created: self.is_created,
             address: self.address,
+            admin: self.admin,
             redacts_expired: self.redacts_expired,
             matrix_rooms: self.matrix_rooms,
             tag: self.tag,
@@ -315,6 +319,7 @@ fn catch_up(shared: &Shared, mut record: Record, listing: Option<&Listing>) -> R
     record.recovery.is_database_behind = true;
     record.ending = listing.ending.or(record.ending);
     record.redacts_expired = listing.redacts_expired;
+    record.admin.clone_from(&listing.admin);
 
     for rooms in listing.matrix_rooms.windows(2).skip(record.matrix_rooms.len() - 1) {
         let until = shared.unix() + shared.timing.hold;

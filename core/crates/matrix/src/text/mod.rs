@@ -1,13 +1,20 @@
 //! The conversion of bodies and names between the two sides.
 //!
-//! Invariant: only plain text crosses. Content for Matrix has no markup, mentions nobody, and never embeds a body as JSON,
+//! Invariant: only plain text crosses. Content for Matrix has no markup, and never embeds a body as JSON,
 //! which may have numbers that Matrix refuses.
+
+mod markup;
+mod polls;
 
 use alloc::format;
 use alloc::string::String;
 
 use serde_json::{Value, json};
 
+pub(crate) use self::polls::POLL_EVENTS;
+
+/// The variation selectors of emoji.
+pub(crate) const SELECTORS: [char; 2] = ['\u{fe0e}', '\u{fe0f}'];
 const TEXT_MAX: usize = 16 << 10;
 const NAME_MAX: usize = 128;
 const FILE_NAME_MAX: usize = 255;
@@ -86,31 +93,55 @@ pub(crate) fn with_files(content: &Value, files: Value, body_max: usize) -> Valu
         content["body"].as_str().filter(|it| content["filename"].as_str().is_some_and(|name| name != *it));
     let space =
         body_max.min(TEXT_MAX).saturating_sub(BODY_OVERHEAD + format!(r#","attachments":{files}"#).len());
-    json!({"text": fit(without_quotation(caption.unwrap_or_default()), space), "attachments": files})
+    json!({"text": fit(&caption.and_then(|_| own_text(content)).unwrap_or_default(), space), "attachments": files})
 }
 
 /// The body for a message's content, or `None` if that has no text.
 pub(crate) fn from_matrix(content: &Value, body_max: usize) -> Option<Value> {
-    let mut text = content["body"].as_str()?;
-    if content["m.relates_to"]["m.in_reply_to"].is_object() {
-        text = without_quotation(text);
-    }
-    let text = match content["msgtype"].as_str() {
+    let text = polls::text(content).or_else(|| message_text(content))?;
+    Some(json!({"text": fit(&text, body_max.min(TEXT_MAX).saturating_sub(BODY_OVERHEAD))}))
+}
+
+fn message_text(content: &Value) -> Option<String> {
+    let text = own_text(content)?;
+    Some(match content["msgtype"].as_str() {
         Some("m.emote") => format!("/me {text}"),
+        Some("m.location") => match content["geo_uri"].as_str() {
+            Some(place) if !text.contains(place) => format!("{text}\n{place}"),
+            _ => text,
+        },
         _ if is_file(content) => match content["filename"].as_str() {
             Some(name) if name != text => format!("[file: {name}] {text}"),
             _ => format!("[file: {text}]"),
         },
-        _ => text.into(),
-    };
-    Some(json!({"text": fit(&text, body_max.min(TEXT_MAX).saturating_sub(BODY_OVERHEAD))}))
+        _ => text,
+    })
 }
 
-/// Older clients begin a reply with a copy of its parent, which no erasure would reach.
-fn without_quotation(text: &str) -> &str {
-    let is_fallback = text.starts_with("> <@") || text.starts_with("> * <@");
-    let reply = text.split_once("\n\n").filter(|(head, _)| head.lines().all(|it| it.starts_with('>')));
-    reply.filter(|_| is_fallback).map_or(text, |(_, reply)| reply)
+/// The content that an edit gives its message. Matrix leaves out that the message is a reply.
+pub(crate) fn new_content(edit: &Value, is_reply: bool) -> Value {
+    let mut content = edit["m.new_content"].clone();
+    if is_reply && content.is_object() {
+        content["m.relates_to"] = json!({"m.in_reply_to": {}});
+    }
+    content
+}
+
+/// What the sender has written. Older clients begin a reply with a copy of its parent, which no erasure would reach.
+fn own_text(content: &Value) -> Option<String> {
+    let mut text = content["body"].as_str()?;
+    let html = content["formatted_body"].as_str().unwrap_or_default();
+
+    // Newer clients send no copy, so a quotation that names no author is the sender's own.
+    let names_author = text.starts_with("> <") || text.starts_with("> * <");
+    let is_reply = content["m.relates_to"]["m.in_reply_to"].is_object();
+    if (is_reply && names_author) || html.starts_with("<mx-reply>") {
+        while text.starts_with('>') {
+            text = text.split_once('\n').map_or("", |it| it.1);
+        }
+        text = text.trim_start_matches(['\r', '\n']);
+    }
+    Some(markup::complete(text, html))
 }
 
 /// A display name, without what a profile cannot have.
@@ -126,7 +157,7 @@ pub(crate) fn title(name: &str) -> String {
 
 /// Emoji that differ only by variation selectors are the same.
 pub(crate) fn plain_emoji(emoji: &str) -> String {
-    emoji.replace(['\u{fe0e}', '\u{fe0f}'], "")
+    emoji.replace(SELECTORS, "")
 }
 
 #[cfg(test)]
@@ -178,6 +209,28 @@ mod tests {
             assert_eq!(from_matrix(&content, 16_384), Some(json!({"text": text})));
         }
         assert_eq!(from_matrix(&json!({"msgtype": "m.text", "body": 7}), 16_384), None);
+    }
+
+    #[test]
+    fn polls_and_places_become_text() {
+        let stable = |text| json!({"m.text": [{"mimetype": "text/html", "body": "<b>"}, {"body": text}]});
+        let poll = json!({"question": stable("Tea?"), "answers": [stable("yes"), 7, stable("no")]});
+        for (content, text) in [
+            (json!({"m.poll": poll}), "[poll] Tea?\n1. yes\n2. no"),
+            (json!({"org.matrix.msc1767.text": "Ended", "body": "Ended"}), "Ended"),
+            (json!({"msgtype": "m.location", "body": "Big Ben", "geo_uri": "geo:51,0"}), "Big Ben\ngeo:51,0"),
+        ] {
+            assert_eq!(from_matrix(&content, 16_384), Some(json!({"text": text})));
+        }
+    }
+
+    #[test]
+    fn an_edit_of_a_reply_loses_each_form_of_quotation() {
+        for body in ["> <@a:b> x\nz", "> <ada> x\n>\n> y\n\nz", "> * <@a:b> x\r\n\r\nz"] {
+            let edit = json!({"m.new_content": {"msgtype": "m.text", "body": body}});
+            assert_eq!(own_text(&new_content(&edit, true)).unwrap(), "z");
+            assert_eq!(own_text(&new_content(&edit, false)).unwrap(), body);
+        }
     }
 
     #[test]
