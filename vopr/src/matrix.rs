@@ -31,6 +31,8 @@ impl Counted for Matrix {
         ("redactions after an erasure", 100),
         ("redactions after a breach", 5),
         ("removals after expiry", 1),
+        ("changes to existing rooms", 30),
+        ("requests to a silent server", 10),
         ("late events", 50),
         ("events lost from transactions", 20),
         ("responses lost", 300),

@@ -52,6 +52,8 @@ pub(crate) struct Ledger {
     pub(crate) now: u64,
     pub(crate) drafts: Vec<Draft>,
     pub(crate) memberships: Vec<Membership>,
+    /// When the backend has first given each user a role in the open room.
+    pub(crate) added_to_lobby: BTreeMap<&'static str, u64>,
     pub(crate) reports: Vec<Report>,
     /// The number of drafts when the bridge's database was put back, or zero.
     pub(crate) drafts_before_rebuild: usize,
@@ -79,6 +81,7 @@ impl Ledger {
             now: 0,
             drafts: Vec::new(),
             memberships: Vec::new(),
+            added_to_lobby: BTreeMap::new(),
             reports: Vec::new(),
             drafts_before_rebuild: 0,
             has_copy_of_last_revision: false,

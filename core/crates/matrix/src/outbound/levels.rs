@@ -155,8 +155,7 @@ fn own_level(cx: &Context, levels: &Value, id: &str) -> Option<i64> {
     let current = level(&levels["users"][id]).filter(|_| !cx.record().is_created)?;
     let replaced = &levels[REPLACED][key_of(id)];
     if replaced["set"] == current {
-        // The bot must not grant more than the last writer of this field could.
-        return replaced["own"].as_i64().filter(|own| may_restore(cx, levels, id, *own));
+        return replaced["own"].as_i64().map(|own| restorable(cx, levels, id, own));
     }
     if let Some(own) = silenced(cx).get(id).filter(|_| current < 0) {
         return own;
@@ -167,9 +166,10 @@ fn own_level(cx: &Context, levels: &Value, id: &str) -> Option<i64> {
     (!is_overwritten).then_some(current)
 }
 
-fn may_restore(cx: &Context, levels: &Value, id: &str, own: i64) -> bool {
+/// Anyone who may write the event can change its field. Only the database can confirm a higher level than they could grant.
+fn restorable(cx: &Context, levels: &Value, id: &str, own: i64) -> i64 {
     let to_write = level(&levels["events"][LEVELS_EVENT]).or(level(&levels["state_default"]));
-    own <= to_write.unwrap_or(MODERATOR) || silenced(cx).get(id) == Some(Some(own))
+    if silenced(cx).get(id) == Some(Some(own)) { own } else { own.min(to_write.unwrap_or(MODERATOR)) }
 }
 
 /// The level that replaces a user's own.

@@ -47,7 +47,7 @@ pub(crate) fn note(cx: &Context, entry: &Entry) {
             Some("none" | "banned") => origins(cx).delete(user),
             None if change.get("muted").is_some() => {}
             _ if cx.names.is_matrix_user(&entry.author) => {
-                origins(cx).put(user, &known.unwrap_or(Origin::Matrix))
+                origins(cx).put(user, &known.unwrap_or(Origin::Matrix));
             }
             Some("moderator" | "owner") => origins(cx).put(user, &Origin::Application),
             // To restrict a visitor, or to lift that restriction, does not add them.

@@ -81,7 +81,7 @@ pub(super) async fn send(port: &Port, link: u64, user: &str) -> Result {
             cx.report(Report::MemberUnchanged(user.into(), Code::ServerUnavailable.failure(cause)));
         }
         Err(failure) if failure.is_refusal() => {
-            cx.report(Report::MemberUnchanged(user.into(), failure.clone()))
+            cx.report(Report::MemberUnchanged(user.into(), failure.clone()));
         }
         Err(_) => {}
     }

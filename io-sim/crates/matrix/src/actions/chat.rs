@@ -3,8 +3,8 @@
 use io_sim::application::number;
 use serde_json::{Value, json};
 
-use super::{CHAT_USERS, EMOJI, MATRIX_USERS};
-use crate::ledger::ROOMS;
+use super::{CHAT_USERS, EMOJI, LURKER, MATRIX_USERS, UNREACHABLE};
+use crate::ledger::{LOBBY, ROOMS};
 use crate::scenario::Scenario;
 
 const FILE_BYTES: u64 = 5;
@@ -83,6 +83,7 @@ impl Scenario {
 
     fn change_member(&mut self, room: usize) {
         let user = self.ledger.pick(&[&MATRIX_USERS[..], &CHAT_USERS[1..]].concat());
+        let user = if self.ledger.chance(15) { self.ledger.pick(&[LURKER, UNREACHABLE]) } else { user };
         let members = match self.ledger.below(20) {
             0..5 => return self.write(room, None, "member_remove", json!({"user": user})),
             5..7 => json!({"user": user, "role": "banned"}),
@@ -91,6 +92,9 @@ impl Scenario {
             12..14 => json!({"user": user, "muted": self.ledger.chance(50)}),
             _ => json!({"user": user, "role": "member"}),
         };
+        if room == LOBBY && members["role"].as_str().is_some_and(|it| it != "banned") {
+            self.ledger.added_to_lobby.entry(user.expect("there are some")).or_insert(self.ledger.now);
+        }
         self.write(room, None, "member_set", members);
     }
 }

@@ -114,10 +114,10 @@ impl Scenario {
     fn moderate(&mut self, room: usize, user: &str) {
         let (id, ghost) = (self.matrix_room(room), names().ghost(CHAT_USERS[1]).expect("it is short"));
         let target = self.ledger.pick(&[MATRIX_USERS[0], MATRIX_USERS[1], &ghost]).expect("there are some");
-        let sender = if self.ledger.chance(20) && room != TEAM { ADMIN } else { user };
+        let sender = if self.ledger.chance(50) && room != TEAM { ADMIN } else { user };
         if self.ledger.chance(50) {
             let mut levels = self.homeserver.rooms.content(&id, LEVELS, "");
-            levels["users"][target] = self.ledger.pick(&[-1, 0, 50]).into();
+            levels["users"][target] = self.ledger.pick(&[-1, 0, 25, 50]).into();
             self.send(Event::state(&id, sender, LEVELS, "", levels));
         } else if sender != target {
             let membership = if self.ledger.chance(30) { "ban" } else { "leave" };

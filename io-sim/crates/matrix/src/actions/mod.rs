@@ -14,6 +14,10 @@ pub(crate) const CHAT_USERS: [&str; 3] = ["ada", "Cy", "dee"];
 pub(crate) const MATRIX_USERS: [&str; 3] = ["@bob:example.net", "@mia:example.org", "@zed:example.net"];
 /// The creator of the existing Matrix rooms, who has no role in TigerChat.
 pub(crate) const ADMIN: &str = "@admin:example.org";
+/// A TigerChat user who never writes.
+pub(crate) const LURKER: &str = "eve";
+/// A Matrix user whose server never answers.
+pub(crate) const UNREACHABLE: &str = "@sam:silent.example";
 const EMOJI: [&str; 2] = ["secret-a", "secret-b"];
 
 impl Scenario {

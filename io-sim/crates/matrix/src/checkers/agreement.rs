@@ -120,7 +120,7 @@ fn check_members(end: &End<'_>, room: usize) -> Verdict {
             // An existing room keeps the bans, invitations and levels of its own moderators.
             _ if membership == "ban" => !is_created,
             "none" => membership == "leave" || (!is_created && membership == "invite"),
-            _ if membership == "leave" => false,
+            _ if membership == "leave" => !is_created && !is_known_as_added(end, room, user),
             _ if role == "reader" || member["muted"] == true => level == -1,
             "moderator" => level == 50,
             _ => level == 0 || !is_created,
@@ -134,6 +134,14 @@ fn check_members(end: &End<'_>, room: usize) -> Verdict {
     require(NAME, !is_created || name["name"] == title, || {
         format!("{} has the title {title}, and {name}", ROOMS[room])
     })
+}
+
+/// Whether the room's log shows that only the application has made the user a member. Nobody else may be invited (I137).
+fn is_known_as_added(end: &End<'_>, room: usize, user: &str) -> bool {
+    let entries = &end.run.audits[room].entries;
+    let may_concern = |it: &&Value| it["kind"] == 5 && (it["erased"] == true || it["body"]["user"] == user);
+    let mut changes = entries.values().filter(may_concern);
+    entries.contains_key(&1) && changes.all(|it| it["author"] == "backend" && it["erased"] != true)
 }
 
 /// A Matrix room whose link has ended has neither the bot nor a ghost, and after a deletion nobody.

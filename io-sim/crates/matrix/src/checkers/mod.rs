@@ -4,6 +4,7 @@ mod agreement;
 mod delivery;
 mod erasure;
 mod files;
+mod guest;
 mod loops;
 mod losses;
 mod orders;
@@ -138,6 +139,7 @@ pub(crate) fn finish(run: &mut Scenario) -> Verdict {
         ("texts that had to reach Matrix", to_matrix),
         ("texts that had to reach TigerChat", from_matrix),
         ("erasures that had to arrive", erasures),
+        ("changes to existing rooms", guest::check(&end)?),
         ("messages compared", agreement::check(&end)?),
         ("removals after expiry", erasure::check_expired(&end)?),
         ("refused events", refused),

@@ -6,13 +6,16 @@ pub(crate) mod rooms;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::{Value, json};
-use tigerchat_matrix_core::{Code, Failure, Request};
+use tigerchat_matrix_core::{Change, Code, Failure, Request};
 
 use self::rooms::Rooms;
+use crate::actions::UNREACHABLE;
 use crate::ledger::Ledger;
 
 /// When the bridge's HTTP client gives up.
 const TIMEOUT_MS: u64 = 80;
+/// How long the homeserver waits for another server.
+const FEDERATION_TIMEOUT_MS: u64 = 3_000;
 /// Longer than the bridge trusts a homeserver that has shown its last event.
 const RESTORE_MS: u64 = 110;
 
@@ -58,6 +61,10 @@ pub(crate) struct Database {
 
 fn no_answer() -> Response {
     Err(Code::HomeserverUnavailable.failure("no answer"))
+}
+
+fn needs_silent_server(request: &Request) -> bool {
+    matches!(request, Request::Profile { user } | Request::Member { user, change: Change::Invite, .. } if user == UNREACHABLE)
 }
 
 impl Homeserver {
@@ -130,6 +137,10 @@ impl Homeserver {
         let due = now + ledger.below(5);
         match if self.is_faulty { ledger.below(100) } else { 100 } {
             _ if !self.is_up(now) => self.responses.push((due, caller, no_answer())),
+            _ if needs_silent_server(&request) => {
+                ledger.count("requests to a silent server");
+                self.responses.push((now + FEDERATION_TIMEOUT_MS, caller, no_answer()));
+            }
             fault @ 0..20 if is_send || fault < 2 => {
                 ledger.count("responses lost");
                 let is_slow = is_send && fault >= 10;
