@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use futures_util::future::join_all;
-use tigerchat_service::{Code, Result};
+use tigerchat_service::{Code, Result, report};
 
 use crate::cluster::login;
 use crate::config::Config;
@@ -12,7 +12,7 @@ use crate::config::Config;
 pub(crate) async fn run(path: &Path, is_offline: bool) -> Result<()> {
     let config = Config::load(path)?;
     let names = Vec::from_iter(config.tenants.keys().map(String::as_str));
-    println!("the configuration is valid: it searches for {} at {}", names.join(", "), config.fixed.listen);
+    report!("the configuration is valid: it searches for {} at {}", names.join(", "), config.fixed.listen);
     if is_offline {
         return Ok(());
     }
@@ -22,18 +22,18 @@ pub(crate) async fn run(path: &Path, is_offline: bool) -> Result<()> {
         for (url, result) in cluster.urls.iter().zip(logins) {
             match result {
                 Ok((connection, identity)) => {
-                    println!("{name} at {url}: ok, with the rooms {}", identity.readable.join(" "));
+                    report!("{name} at {url}: ok, with the rooms {}", identity.readable.join(" "));
                     clusters.insert(connection.session.cluster);
                 }
                 Err(error) => {
-                    println!("{name} at {url}: {error}");
+                    report!("{name} at {url}: {error}");
                     problems += 1;
                 }
             }
         }
     }
     if clusters.len() > 1 {
-        println!("{}", Code::PeerOtherCluster.error("the addresses lead to different clusters"));
+        report!("{}", Code::PeerOtherCluster.error("the addresses lead to different clusters"));
         problems += 1;
     }
     if problems > 0 {
