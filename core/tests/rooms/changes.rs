@@ -5,7 +5,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tigerchat_core::chat::Limits;
 use tigerchat_core::types::TenantId;
-use tigerchat_core::wire::chat::{Command, Retain};
+use tigerchat_core::wire::chat::Command;
+use tigerchat_core::wire::retention::Retain;
 use tigerchat_core::wire::rooms::Capacity;
 
 use super::{capacity, harness, harness_of_release, harness_with, restart_from_checkpoint, team, upgrade};
