@@ -69,11 +69,18 @@ def texts_by(site, room, user):
 
 
 def expire(site, room, there, observer):
-    """Lets all entries expire but the last three, which it writes."""
-    seqs = [publish(site, room, f"filler {number}") for number in range(3)]
-    observer.find(there, "filler 2")
-    site.ctl("--yes", "retention", "set", "--room", room, "--messages", "3")
-    wait_until("they have expired", lambda: site.ok("history", room=room)["first"] == seqs[0])
+    """Lets all present entries expire, after they have crossed."""
+    head = int(publish(site, room, "crossed"))
+    observer.find(there, "crossed")
+    site.ctl("--yes", "retention", "set", "--room", room, "--messages", "10")
+
+    def has_expired():
+        text = uuid.uuid4().hex
+        publish(site, room, text)
+        observer.find(there, text)
+        return int(site.ok("history", room=room)["first"]) > head
+
+    wait_until("they have expired", has_expired)
     publish(site, room, "noticed")
     observer.find(there, "noticed")
 
@@ -302,7 +309,6 @@ def test_a_quota_blocks_the_link_and_the_backlog_crosses_later(site):
     site.find("full", "regretted")
     site.ok("room_open", room="log")
     site.edit_all(lambda text: text + "\n[tenants.default]\nquota_percent = 1\n")
-    site.ctl("--yes", "tenant", "update", "default")
     replies = (site.backend.call("publish", room="log", body="x" * 16_000) for _ in range(2_000))
     assert any(it.get("error", {}).get("code") == 11016 for it in replies)
 
@@ -313,6 +319,5 @@ def test_a_quota_blocks_the_link_and_the_backlog_crosses_later(site):
     wait_until("a redaction does not wait", lambda: not texts_by(site, "full", admin))
 
     site.edit_all(lambda text: text.replace("\nquota_percent = 1\n", "\nquota_percent = 100\n"))
-    site.ctl("--yes", "tenant", "update", "default")
     site.find("full", "two")
     assert admin.texts(there) == texts_by(site, "full", admin) == ["one", "two"]
