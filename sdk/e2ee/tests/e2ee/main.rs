@@ -8,6 +8,7 @@ mod client;
 mod devices;
 mod files;
 mod golden;
+mod golden_history;
 mod hiding;
 mod history;
 mod listing;
