@@ -14,6 +14,8 @@ export interface HostSetup {
   store: Store;
   options: Record<string, unknown>;
   wasm?: URL | string | Uint8Array;
+  /** The device that the application has opened, if this host takes it over. */
+  device?: string;
 }
 
 let loaded: Promise<unknown> | undefined;
@@ -100,8 +102,14 @@ export class Host {
   }
 
   async #open(): Promise<Device> {
-    const { client, store, options, wasm } = this.#setup;
+    const { client, store, options, wasm, device } = this.#setup;
     const [records] = await Promise.all([store.records().catch(storeFailed), load(wasm)]);
+
+    // The last leader may have closed before it reported a removal. This tab's options must not admit a new device then.
+    if (device !== undefined && device !== (JSON.parse(records.keys ?? "{}") as { device?: string }).device) {
+      throw toError({ code: 20_005, name: "device_removed", message: "this device is no longer in its store", temporary: false });
+    }
+
     try {
       return new Device(client.user ?? "", JSON.stringify(options), JSON.stringify(records));
     } catch (thrown) {
@@ -115,6 +123,8 @@ export class Host {
       return [];
     } catch (thrown) {
       const outcome = { Err: failureOf(thrown) };
+      // Without an answer, the device would delete the texts that it is about to hide.
+      if (typeof input === "object" && "texts" in input) storeFailed(toError(outcome.Err));
       if (typeof input === "object" && "command" in input) return [{ type: "done", id: input.command[0], outcome }];
       return typeof input === "object" && "reply" in input ? this.#handle(device, { reply: [input.reply[0], outcome] }) : [];
     }

@@ -35,6 +35,7 @@ export class Port implements Endpoint {
   /** Its reason is the error that has closed the port. */
   readonly signal: AbortSignal;
   isStarted = false;
+  device?: string;
   readonly #store: Store;
   /** The ids of the failures whose retries are being stored. */
   readonly #retrying = new Set<string>();
@@ -176,7 +177,8 @@ export class Port implements Endpoint {
     }
     if ("Err" in outcome) return waiting?.reject(toError(outcome.Err));
     if (waiting?.command === "describe") {
-      const { pending, rooms } = outcome.Ok as Description;
+      const { device, pending, rooms } = outcome.Ok as Description;
+      this.device ??= device;
       this.isStarted = true;
       for (const item of pending) this.pending.set(item.id, fromQueued(item));
       for (const room of rooms) this.pinned.add(room);

@@ -12,6 +12,8 @@ export interface Endpoint {
   readonly pending: ReadonlyMap<string, Draft>;
   /** The device has described itself to this port. */
   readonly isStarted: boolean;
+  /** The device's id, once it has started. */
+  readonly device?: string;
   /** Another instance of the device takes input from now on. */
   onDevice(): void;
   onEvent(event: Event | Discarded): void;

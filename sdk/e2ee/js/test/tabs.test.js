@@ -119,3 +119,15 @@ test("the default store opens offline, a connected tab takes over, and the appli
   await online.evaluate(async () => window.e2ee.clearStore(await window.e2ee.defaultStore(window.client)));
   assert.equal(await start(online), "link_required");
 });
+
+test("a tab that takes over an emptied store starts no new device", async (t) => {
+  const { room, ada, user, open, first, id } = await firstTab(t, { store: "shared" });
+  const second = await open();
+  await start(second, { store: "shared", newIdentity: true });
+
+  // The leader closes between a logout's last write and its event.
+  await first.evaluate(() => window.e2ee.indexedDbStore("shared").apply([{ type: "delete", prefix: "" }]));
+  await first.close();
+  assert.equal(await publish(second, room, "late"), "device_removed");
+  assert.deepEqual((await ada.devices(user)).map((it) => it.device), [id]);
+});

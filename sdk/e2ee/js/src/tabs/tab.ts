@@ -87,7 +87,7 @@ export class Tab implements Transport {
       this.#channel.postMessage(message);
       this.#onMessage(message);
     };
-    const leader = new Leader({ ...this.#setup, options: { ...this.#setup.options, approval }, tab: this.id, term, port, election, broadcast });
+    const leader = new Leader({ ...this.#setup, options: { ...this.#setup.options, approval }, device: port.device, tab: this.id, term, port, election, broadcast });
     this.#leader = leader;
     leader.announce(this.id);
     try {
