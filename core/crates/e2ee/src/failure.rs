@@ -66,6 +66,7 @@ causes! {
     RevocationPending = 20025, "revocation_pending", "the server has refused a part of the revocation, which stays due: connect with a token for all rooms";
     RoomsBehind = 20035, "rooms_behind", "these rooms cannot be read to their heads now";
     BackupPaused = 20036, "backup_paused", "a revoked device knows the recovery key: start a new identity, or enable the backup and accept that";
+    HistoryUnsaved = 20037, "history_unsaved", "the backup or a linked device still lacks texts of this store: sync the history, or log out and discard it";
     IdentityUnknown = 20040, "identity_unknown", "this device has not seen that identity of the user, or it is the device's own";
 }
 

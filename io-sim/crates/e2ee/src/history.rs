@@ -41,6 +41,11 @@ impl<S: Suite> Scenario<S> {
         self.command(at, Command::History(HistoryCommand::EnableBackup { accept_revoked: true }));
     }
 
+    pub(crate) fn force_logout(&mut self, at: usize, logout: Command) {
+        self.command(at, Command::History(HistoryCommand::AbandonUploads));
+        self.command(at, logout);
+    }
+
     /// It precedes the scenario's own handling of the event.
     pub(crate) fn on_history_event(&mut self, at: usize, event: &Event, takes_actions: bool) {
         let backs_up =

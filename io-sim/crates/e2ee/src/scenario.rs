@@ -353,6 +353,7 @@ impl<S: Suite> Scenario<S> {
             {
                 self.command(at, command);
             }
+            (Some(logout), Err(error)) if error.is(Cause::HistoryUnsaved) => self.force_logout(at, logout),
             (Some(Command::Describe | Command::Ready), Ok(description)) => {
                 delivery::check_ready(host)?;
                 (host.is_ready, host.reads_from) = (self.phase <= Phase::Healing, next);

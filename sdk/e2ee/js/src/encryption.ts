@@ -281,8 +281,9 @@ export class Encryption {
     await this.#port.run({ revoke: device });
   }
 
-  /** Revokes this device, empties its store and closes it. */
-  async logout(): Promise<void> {
+  /** Revokes this device, empties its store and closes it. While the backup or a link lacks texts of the store, it needs `discardHistory`. */
+  async logout(options: { discardHistory?: boolean } = {}): Promise<void> {
+    if (options.discardHistory) await this.#port.run({ history: "abandon_uploads" });
     await this.revokeDevice(this.device);
     await this.close();
   }

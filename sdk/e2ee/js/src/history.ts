@@ -18,6 +18,7 @@ export interface ArchivePart {
 
 export type HistoryCommand =
   | "disable_backup"
+  | "abandon_uploads"
   | "status"
   | "flush"
   | { enable_backup: { accept_revoked: boolean } }

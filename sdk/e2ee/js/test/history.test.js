@@ -1,6 +1,7 @@
 // The backup, history with a link, and archives.
 import assert from "node:assert/strict";
 import { createDecipheriv, createHash, createHmac } from "node:crypto";
+import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { Device } from "../wasm/device.js";
 import { bodies, device, names, pair, until } from "./support.js";
@@ -101,4 +102,21 @@ test("a trap of the device is reported as such", async (t) => {
   t.mock.method(Device.prototype, "free", () => assert.fail(new Error("the value is borrowed")));
   t.mock.method(Device.prototype, "handle", () => assert.fail(new WebAssembly.RuntimeError("unreachable")));
   await assert.rejects(bob.exportArchive(), /has trapped/);
+});
+
+test("the golden archive of format 2 is accepted", async (t) => {
+  const golden = (name) => readFileSync(new URL(`../../tests/golden/${name}`, import.meta.url));
+  const bob = await device(t, "bob");
+  assert.equal(await bob.importArchive(golden("archive-2"), JSON.parse(golden("backup-1.json")).recovery_key), 0);
+});
+
+test("a logout with a paused backup must discard the history", async (t) => {
+  const { room, bob } = await pair(t);
+  await bob.enableBackup();
+  const phone = await device(t, bob.user, { label: "phone", recoveryKey: bob.recoveryKey });
+  await bob.revokeDevice(phone.device);
+  await bob.publish(room, "unsaved");
+
+  await assert.rejects(bob.logout(), { reason: "history_unsaved" });
+  await bob.logout({ discardHistory: true });
 });

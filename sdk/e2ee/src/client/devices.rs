@@ -3,7 +3,7 @@
 use serde::{Deserialize, Deserializer};
 
 use super::{Encryption, Result};
-use crate::Command;
+use crate::{Command, HistoryCommand};
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
@@ -29,9 +29,15 @@ fn decimal<'a, D: Deserializer<'a>>(from: D) -> std::result::Result<Option<u64>,
 }
 
 impl Encryption {
-    /// Revokes this device, and empties its store.
+    /// Revokes this device, and empties its store. It fails while the backup or a link lacks texts of the store.
     pub async fn logout(&self) -> Result<()> {
         self.revoke_device(&self.id).await
+    }
+
+    /// Like [`Self::logout`], but gives up the texts that have not been uploaded.
+    pub async fn logout_discarding_history(&self) -> Result<()> {
+        self.run(Command::History(HistoryCommand::AbandonUploads)).await?;
+        self.logout().await
     }
 
     /// Notes that the user recognizes another of their devices.

@@ -368,3 +368,58 @@ fn a_linked_device_reports_the_end_of_its_history_only_once_the_texts_are_stored
     }
     assert_eq!(bed.read(new, ROOM), ["early"]);
 }
+
+#[test]
+fn a_logout_is_refused_while_an_upload_is_unfinished() {
+    for error in [refusal("quota_exceeded"), json!(Failure::from(Cause::Unanswered))] {
+        let mut bed = with_backup(ModelCrypto::new(1));
+        bed.intercept(move |server, app, user, call| match (app, call.method) {
+            (BOB, "publish") => Err(error.clone()),
+            _ => server.call(user, call.method, &call.params),
+        });
+        bed.send(ADA, ROOM, "one");
+
+        let logout = Command::Revoke(bed.apps[BOB].id.clone());
+        let id = bed.begin(BOB, logout.clone());
+        bed.pass(MINUTE);
+        assert!(bed.apps[BOB].outcome(&id).unwrap().unwrap_err().is(Cause::HistoryUnsaved));
+        assert_eq!(bed.read(BOB, ROOM), ["one"]);
+
+        run(&mut bed, BOB, HistoryCommand::AbandonUploads).unwrap();
+        bed.run(BOB, logout).unwrap();
+        assert!(bed.apps[BOB].store.records.is_empty());
+    }
+}
+
+#[test]
+fn two_logouts_in_a_row_lose_no_text() {
+    let mut bed = with_backup(ModelCrypto::new(1));
+    let browser = bed.add_sibling(BOB);
+    let options = bed.apps[browser].options.clone();
+    bed.run(browser, Command::Revoke(bed.apps[browser].id.clone())).unwrap();
+    bed.send(ADA, ROOM, "one");
+    bed.stop(ADA);
+
+    let logout = Command::Revoke(bed.apps[BOB].id.clone());
+    assert!(bed.run(BOB, logout.clone()).unwrap_err().is(Cause::HistoryUnsaved));
+    bed.begin(BOB, Command::History(HistoryCommand::EnableBackup { accept_revoked: true }));
+    bed.run(BOB, logout).unwrap();
+
+    let new = bed.add_with("bob", options);
+    assert_eq!(bed.read(new, ROOM), ["one"]);
+}
+
+#[test]
+fn the_history_of_a_link_waits_for_a_room_that_is_out_of_reach() {
+    let mut bed = team(ModelCrypto::new(1));
+    bed.send(ADA, ROOM, "one");
+    let (new, code) = show_code(&mut bed);
+    bed.run(BOB, Command::Link(code)).unwrap();
+    lose_devices(&mut bed);
+
+    bed.backend("member_remove", json!({"room": ROOM, "user": "bob"}));
+    bed.start(new);
+    bed.backend("member_set", json!({"room": ROOM, "user": "bob"}));
+    assert_eq!(bed.read(new, ROOM), ["one"]);
+    assert_eq!(vault(&bed), None);
+}

@@ -36,8 +36,12 @@ impl<C: Crypto> Device<C> {
             return self.cx.done(id, outcome.clone());
         }
         let is_logout = matches!(&command, Command::Revoke(device) if *device == self.cx.keys.device);
-        if is_logout && self.awaited.iter().all(|it| it.0 != id) && self.delays_logout() {
-            return self.awaited.push((id, Awaited::Turn(command)));
+        if is_logout && !self.account.stored.is_leaving && self.awaited.iter().all(|it| it.0 != id) {
+            if self.delays_logout() {
+                return self.awaited.push((id, Awaited::Turn(command)));
+            } else if self.has_unsaved_history() {
+                return self.cx.done(id, Err(Cause::HistoryUnsaved.into()));
+            }
         }
 
         let is_importing = self.awaited.iter().any(|(_, it)| matches!(it, Awaited::Import));

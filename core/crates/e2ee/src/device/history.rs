@@ -45,14 +45,8 @@ impl<C: Crypto> Device<C> {
     pub(super) fn on_history_command(&mut self, id: String, command: HistoryCommand) {
         let outcome = match command {
             HistoryCommand::EnableBackup { accept_revoked } => self.enable_backup(accept_revoked),
-            HistoryCommand::DisableBackup => {
-                self.history
-                    .vaults
-                    .values_mut()
-                    .filter(|it| it.is_backup())
-                    .for_each(|it| it.end(&mut self.cx));
-                Ok(Value::Null)
-            }
+            HistoryCommand::DisableBackup => return self.end_vaults(id, Vault::is_backup),
+            HistoryCommand::AbandonUploads => return self.end_vaults(id, Vault::is_writer),
             HistoryCommand::DeleteBackup(code) => match self.recovery_secret(code.as_deref()) {
                 Ok(recovery) => return self.delete_backup(id, &recovery),
                 Err(cause) => Err(cause),
@@ -95,6 +89,11 @@ impl<C: Crypto> Device<C> {
         vault.begin(&mut self.cx, secret, kept.unwrap_or(role));
     }
 
+    fn end_vaults(&mut self, id: String, matches: fn(&Vault) -> bool) {
+        self.history.vaults.values_mut().filter(|it| matches(it)).for_each(|it| it.end(&mut self.cx));
+        self.cx.done(id, Ok(Value::Null));
+    }
+
     fn enable_backup(&mut self, accept_revoked: bool) -> Result<Value, Cause> {
         if self.history.vaults.values().any(|it| it.is_backup() && !it.is_paused(&self.cx)) {
             return Ok(Value::Null);
@@ -104,7 +103,13 @@ impl<C: Crypto> Device<C> {
         if !accepted.is_empty() && !accept_revoked {
             return Err(Cause::BackupPaused);
         }
-        self.begin_vault(backup_secret(&self.cx.crypto, &self.cx.keys.secret), Role::Backup { accepted });
+
+        let secret = backup_secret(&self.cx.crypto, &self.cx.keys.secret);
+        let name = Vault::name_of(&self.cx.crypto, &secret);
+        match self.history.vaults.get_mut(&name).filter(|it| it.is_backup()) {
+            Some(vault) => vault.resume(accepted),
+            None => self.begin_vault(secret, Role::Backup { accepted }),
+        }
         Ok(Value::Null)
     }
 
@@ -158,6 +163,10 @@ impl<C: Crypto> Device<C> {
             self.history.logout_at = None;
         }
         self.history.logout_at.is_some()
+    }
+
+    pub(super) fn has_unsaved_history(&self) -> bool {
+        self.history.vaults.values().any(Vault::has_unsaved_texts)
     }
 
     fn has_uploaded(&self) -> bool {

@@ -32,6 +32,8 @@ pub enum HistoryCommand {
         accept_revoked: bool,
     },
     DisableBackup,
+    /// Disables the backup, and stops sending history to linked devices, so that neither holds up a logout.
+    AbandonUploads,
     /// Disables the backup on this device, and deletes it on the server.
     DeleteBackup(Option<String>),
     /// Begins to read a backup.

@@ -115,6 +115,20 @@ impl Upload {
 }
 
 impl Vault {
+    /// Whether a flush has failed or is unfinished, and has left texts to upload.
+    pub(crate) fn has_unsaved_texts(&self) -> bool {
+        let is_uploading = self.role().is_some() && self.is_writer() && !self.state.is_complete;
+        // The buckets are marked only once the vault exists.
+        let has_work = self.state.epoch == 0 || !self.changed.is_empty();
+        is_uploading && has_work && (self.error.is_some() || !self.is_flushed())
+    }
+
+    /// Continues a paused backup at its cursor.
+    pub(crate) fn resume(&mut self, accepted: Vec<String>) {
+        self.state.role = Role::Backup { accepted };
+        self.error = None;
+    }
+
     /// Marks the buckets that this output changes, so that the marks are stored in the same transaction.
     pub(crate) fn note_writes(&mut self, cx: &mut Context<impl Crypto>) {
         if !self.takes_changes() {

@@ -268,6 +268,8 @@ impl Vault {
             return self.end_pass(cx, Some(Failure::rooms_behind(&Vec::from_iter(behind))));
         }
 
+        // The user, or a token with more rights, may yet reach a skipped room.
+        let is_spent = self.state.skipped.is_empty() || self.is_old(cx);
         match self.state.role {
             Role::Restore if self.state.skipped.is_empty() => self.end(cx),
             Role::Restore => {
@@ -275,7 +277,7 @@ impl Vault {
                 self.state.is_complete = true;
                 self.end_pass(cx, None);
             }
-            Role::Receiver if self.state.is_complete => self.delete(cx),
+            Role::Receiver if self.state.is_complete && is_spent => self.delete(cx),
             Role::Sender { .. }
                 if self.state.is_closed && !self.state.is_complete && self.changed.is_empty() =>
             {
