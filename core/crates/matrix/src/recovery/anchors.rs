@@ -37,14 +37,14 @@ pub(super) fn was_redacted(cx: &Context, event: &str) -> bool {
     cx.table::<bool>("redactions").get(event).is_some()
 }
 
-/// Takes an event that is about to be carried. If it is redacted already, it must not return with a restore.
+/// Takes an event that is about to be carried or matched. If it is redacted already, it must not return with a restore.
 pub(crate) fn note_handled(cx: &Context, event: &Event) {
     if event.is_content() && event.redacted_by().is_some() {
         cx.table("redactions").put(&event.id, &true);
     }
 }
 
-/// Takes the page at the link's position. Its last event stands for all that the page shows.
+/// Takes the next page of the timeline. Its last event stands for all that the page shows.
 pub(crate) fn note_read(cx: &Context, page: &Timeline) {
     let Some(last) = page.events.iter().flatten().last() else { return };
     anchors(cx).put(READ, &Anchor { room: cx.matrix_room(), event: last.id.clone() });

@@ -7,7 +7,7 @@ use serde_json::json;
 use tigerchat_protocol::errors::ErrorCode;
 
 use super::entries::{NANOSECONDS_PER_MS, disregard, entry_for, mapping_for};
-use super::{Horizon, Survey, unplaced};
+use super::{Horizon, Survey, anchors, unplaced};
 use crate::chat::{EDIT, Entry, MESSAGE, REACTION, number_in, unless_denied};
 use crate::failure::Result;
 use crate::links::Context;
@@ -38,8 +38,13 @@ pub(super) fn is_unaccounted(cx: &Context, event: &Event) -> bool {
 }
 
 pub(super) async fn match_page(cx: &Context, survey: &mut Survey, page: &Timeline) -> Result {
+    if survey.room == cx.room_index() {
+        anchors::note_read(cx, page);
+    }
+
     let mut entries = Vec::new();
     for event in page.events.iter().flatten() {
+        anchors::note_handled(cx, event);
         match_event(cx, survey, event, &mut entries).await?;
     }
     Ok(())

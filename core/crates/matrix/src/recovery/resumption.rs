@@ -57,7 +57,7 @@ fn set_position(cx: &Context, survey: &Survey) {
 
 fn is_redaction_lost(cx: &Context, event: &Event) -> bool {
     let was_redacted = cx.mapping_of(&event.id).is_some_and(|(_, it)| it.is_redacted && it.event == event.id);
-    cx.record().recovery.is_homeserver_behind && (was_redacted || anchors::was_redacted(cx, &event.id))
+    was_redacted || anchors::was_redacted(cx, &event.id)
 }
 
 /// Whether it is older than the link, or than the list of handled events.
