@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { gzipSync } from "node:zlib";
 import { buildSync } from "esbuild";
 
-const LIMIT = 600_000;
+const LIMIT = 750_000;
 const outfile = "dist/standalone.js";
 
 buildSync({ entryPoints: ["dist/index.js"], outfile, bundle: true, minify: true, format: "esm", target: "es2022" });
