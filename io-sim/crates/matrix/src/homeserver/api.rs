@@ -14,10 +14,7 @@ impl Homeserver {
             Request::Ping => Ok(json!({})),
             Request::GetNote => self.note.clone().ok_or(NOT_FOUND),
             Request::SetNote { content } => Ok(self.note.insert(content).clone()),
-            Request::Profile { user } if user.starts_with("@_tc_") && !self.users.contains(&user) => {
-                Err(NOT_FOUND)
-            }
-            Request::Profile { user } => Ok(json!({"displayname": format!("name\n{user}")})),
+            Request::Profile { user } => self.profile(&user),
             Request::Register { user } => {
                 self.users.insert(user).then(|| json!({})).ok_or((400, "M_USER_IN_USE"))
             }
@@ -79,6 +76,13 @@ impl Homeserver {
             | Request::Messages { room, .. }
             | Request::Event { room, .. } => self.read(&room, request),
         }
+    }
+
+    fn profile(&self, user: &str) -> Result<Value, Refusal> {
+        if user.starts_with("@_tc_") && !self.users.contains(user) {
+            return Err(NOT_FOUND);
+        }
+        Ok(json!({"displayname": format!("name\n{user}")}))
     }
 
     fn read(&self, room: &str, request: &Request) -> Result<Value, Refusal> {
