@@ -107,6 +107,10 @@ impl Scenario {
         };
         it.create_rooms();
         it.create_matrix_rooms();
+
+        // An earlier link has left this visitor behind.
+        let visitor = MATRIX_USERS[0];
+        it.backend.write(0, Some(visitor), "member_set", json!({"room": ROOMS[LOBBY], "user": visitor}));
         it
     }
 
@@ -148,6 +152,8 @@ impl Scenario {
         let id = rooms.create(ADMIN, 11 + self.ledger.below(2), levels, "public");
         let mut levels = rooms.content(&id, LEVELS, "");
         levels["users"][names().bot()] = 75.into();
+        levels["users"][MATRIX_USERS[1]] = 25.into();
+        levels["users"][MATRIX_USERS[2]] = 50.into();
         rooms.store(Event::state(&id, ADMIN, LEVELS, "", levels));
         id
     }
