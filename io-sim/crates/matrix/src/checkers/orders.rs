@@ -41,8 +41,9 @@ fn order_for(end: &End<'_>, event: &Event) -> Option<&'static str> {
 
     let is_copy = is_of_bridge(&event.sender);
     let redacts_expired = room == TEAM && run.ledger.obstacles.redacts_expired;
-    let concerns_deleted_user = is_of_deleted_user(event)
-        || target.and_then(|it| run.homeserver.rooms.find(it)).is_some_and(is_of_deleted_user);
+    let mut all_events = run.homeserver.rooms.events.iter().chain(&run.homeserver.lost);
+    let concerns_deleted_user =
+        is_of_deleted_user(event) || all_events.any(|it| target == Some(&it.id) && is_of_deleted_user(it));
 
     if entries.clone().any(|seq| end.was_erased(room, seq))
         || end.has_lost_redaction(event)
