@@ -234,6 +234,30 @@ fn a_member_cannot_remove_the_file_of_another_user() {
     assert_eq!(sweep(harness, |_| false), ids(&[&own]));
 }
 
+/// Sends a file to a new encrypted room. Returns the fields of its removal.
+fn send_encrypted_file(harness: &mut Harness, user: &mut User, room: &Value) -> Value {
+    let file = json!({"room": room, "size": 1, "sha256": "0".repeat(64)});
+    let id = user.ok(harness, "upload", file)["attachment"].take();
+    let sent = user.ok(harness, "publish", json!({"room": room, "basis": 1, "body": 1, "attachments": [id]}));
+    json!({"room": room, "seq": sent["seq"], "attachment": id, "basis": 1, "data": "AAAA"})
+}
+
+#[test]
+fn a_blocked_author_cannot_write_through_the_removal_of_an_encrypted_file() {
+    let harness = &mut harness();
+    add_store(harness, HOUR);
+    let (mut ada, _) = team(harness);
+    let mut bob = harness.user(0, "bob");
+    let room = ada.ok(harness, "direct_open", json!({"users": ["bob"], "encrypted": true}))["room"].take();
+    let removal = send_encrypted_file(harness, &mut bob, &room);
+
+    ada.ok(harness, "block", json!({"user": "bob"}));
+    assert_eq!(bob.error(harness, "attachment_remove", removal.clone()), "blocked");
+
+    ada.ok(harness, "unblock", json!({"user": "bob"}));
+    bob.ok(harness, "attachment_remove", removal);
+}
+
 #[test]
 fn a_retried_removal_gets_its_first_result_after_another_edit() {
     let harness = &mut harness();

@@ -39,6 +39,10 @@ impl Chat {
         self.require_role(turn, room, entry.user, if is_own { Role::None } else { Role::Moderator })?;
         self.require_mutable(room)?;
         self.check_basis(room, guard.and_then(|it| it.basis))?;
+        if self.details(room).is_encrypted() {
+            // The author supplies this edit, which can have any text.
+            self.writer(turn, room, entry.user)?;
+        }
         self.check_removal_edit(turn, room, &Publish { body: removal.body, ..*entry })?;
 
         let source = &mut Source::fetched();

@@ -6,7 +6,7 @@ use crate::edge::api::Refusal;
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Command as ChatCommand, JSON, Outcome, Publish};
 use crate::wire::people::{PersonChange, REPORTS};
-use crate::wire::rooms::{Action, Change, DIRECT};
+use crate::wire::rooms::{Action, Change, DIRECT, fingerprint};
 use crate::wire::shares::Excess;
 
 pub(super) const OTHER_EPOCH: &str = "the room has another epoch than the one that this command was for";
@@ -111,6 +111,9 @@ fn exceeded_quota(action: &Action<'_>) -> &'static str {
 
 fn missing_role(action: &Action<'_>) -> Option<&'static str> {
     Some(match action {
+        Action::Entry(entry, Change::RemoveFile(removal)) if removal.author == fingerprint(entry.user) => {
+            "the role `reader` cannot edit an encrypted message: erase the message"
+        }
         Action::Entry(_, Change::RemoveFile(_)) => file_removal::AUTHOR_OR_MODERATOR,
         Action::Person(_, PersonChange::Device(..)) => {
             "this device was removed: add a new one, with another id"

@@ -140,6 +140,10 @@ pub(crate) fn check_original(tenant: &State, call: &Call, refusals: &mut Refusal
 
 pub(crate) fn check_removal(room: &Room, call: &Call, when: When, refusals: &mut Refusals) {
     refusals.when(room.settings.is_immutable, "room_immutable");
+    if room.is_encrypted {
+        room.check_writer(call, when, refusals);
+    }
+
     let Some(entry) = target(room, call, refusals) else { return };
     refusals.when(entry.kind != MESSAGE, "not_erasable");
     refusals.when(room.erased.contains(&entry.seq), "message_erased");

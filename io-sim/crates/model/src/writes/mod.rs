@@ -239,11 +239,9 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
 pub(crate) fn refusals_in(room: &Room, people: &People, call: &Call, when: When) -> Refusals {
     let mut refusals = Refusals::default();
     refusals.when(call.number("expect_seq").is_some_and(|seq| seq != room.head()), "expectation_failed");
-    refusals.when(
-        matches!(call.method, "publish" | "edit" | "react" | "upload" | "forward")
-            && people.stops_in(room, call),
-        "blocked",
-    );
+    let adds_content = matches!(call.method, "publish" | "edit" | "react" | "upload" | "forward")
+        || (call.method == "attachment_remove" && room.is_encrypted);
+    refusals.when(adds_content && people.stops_in(room, call), "blocked");
     encryption::check_basis(room, call, &mut refusals);
     match call.method {
         "publish" => messages::check_publish(room, call, when, &mut refusals),
