@@ -116,7 +116,7 @@ impl Client {
     async fn copy(&self, room: &str, seq: u64, id: &str, to_room: &str) -> Result<String> {
         let sign = || self.forward_url(room, seq, id, to_room);
         let request = Request::Put { content: Vec::new(), on_progress: Arc::new(|_, _| {}) };
-        Ok(self.transfer(room, sign().await?, &sign, request).await?.0.attachment)
+        Ok(self.transfer(to_room, sign().await?, &sign, request).await?.0.attachment)
     }
 
     /// Reads a file of the message `seq`, and checks its size and digest. It holds the whole file in memory. The client
