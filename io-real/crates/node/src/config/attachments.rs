@@ -20,6 +20,8 @@ const SIZE_MAX: u64 = 5 << 30;
 const TYPES_MAX: usize = 64;
 /// By default, the unused uploads of a user may be one message with the most files of the greatest size.
 const UNUSED_FILES: u64 = 10;
+/// By default, it takes at least this many users to fill a tenant's space.
+const USER_SHARES: u64 = 4;
 
 /// What a tenant's table gives of [`AttachmentLimits`].
 #[derive(Clone, Debug, Default)]
@@ -67,6 +69,10 @@ impl Given {
         limits.size = self.size.unwrap_or(limits.size);
         limits.types = self.types.clone().unwrap_or_default();
         limits.tenant_bytes = self.tenant_bytes.unwrap_or(limits.tenant_bytes);
+        if has_shares {
+            limits.user_bytes = limits.user_bytes.min(limits.size.max(limits.tenant_bytes / USER_SHARES));
+        }
+
         limits.user_bytes = self.user_bytes.or(self.user_total).unwrap_or(limits.user_bytes);
         limits.user_total_bytes = self.user_total.or(has_shares.then_some(limits.user_bytes));
         limits.user_unused_bytes = self.user_unused.or(has_shares.then_some(UNUSED_FILES * limits.size));
@@ -194,6 +200,16 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_user_gets_only_a_share_of_a_small_tenant() {
+        let small = Given { tenant_bytes: Some(200 << 20), ..Given::default() };
+        assert_eq!(small.limits(true).user_total_bytes, Some(50 << 20));
+        assert_eq!(small.limits(false).user_bytes, 5 << 30);
+
+        let chosen = Given { user_bytes: Some(150 << 20), ..small };
+        assert_eq!(chosen.limits(true).user_total_bytes, Some(150 << 20));
+    }
 
     #[test]
     fn sizes_have_binary_or_decimal_units() {

@@ -44,7 +44,7 @@ pub(crate) const TENANT_FIELDS: &[Field] = &[
     ("attachment_size", Edges, "a size such as `25MiB`, up to `5GiB`", "The largest [attachment](../operating/attachments.md). The default is `25MiB`."),
     ("attachment_types", Edges, "a list of 1 to 64 media types such as `application/pdf` or `image/*`", "The types that an upload may declare. By default all."),
     ("attachment_bytes", Edges, "a size such as `100GiB`", "The bytes of all its attachments. The default is `100GiB`, and `0` turns uploads off."),
-    ("attachment_user_bytes", Edges, "a size such as `5GiB`", "The bytes of one user's attachments on one shard. The default is `attachment_user_total`, or else `5GiB`."),
+    ("attachment_user_bytes", Edges, "a size such as `5GiB`", "The bytes of one user's attachments on one shard. The default is `attachment_user_total`, or else `5GiB`, which `edge.upload_shares` [lowers](../operating/attachments.md#limits) for a small tenant."),
     ("attachment_user_total", Edges, "a size such as `5GiB`", "The bytes of one user's attachments on all shards together. With `edge.upload_shares`, the default is `attachment_user_bytes`."),
     ("attachment_user_unused", Edges, "a size such as `250MiB`", "The bytes of one user's uploads that no message names yet. With `edge.upload_shares`, the default is ten times `attachment_size`."),
     ("keys", Content, "tables such as `[tenants.NAME.keys.main]`", "The keys that sign its tokens."),
