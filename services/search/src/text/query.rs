@@ -56,7 +56,7 @@ impl Text {
 
 impl Query {
     pub(crate) fn parse(text: &str) -> Self {
-        let text = String::from_iter(text.chars().take(CHARS_MAX));
+        let text = without_acronym_marks(text.chars().take(CHARS_MAX).collect());
         let mut this = Self::default();
         let mut terms_left = TERMS_MAX;
         for (at, part) in text.split(QUOTES).enumerate() {
@@ -124,6 +124,17 @@ impl Query {
     pub(crate) fn has_clause_in(&self, text: &Text) -> bool {
         self.0.iter().any(|it| !it.find(text).is_empty())
     }
+}
+
+/// Hebrew acronyms have a quotation mark before their last letter. It begins no phrase.
+fn without_acronym_marks(mut text: Vec<char>) -> String {
+    for at in 1..text.len() {
+        let is_hebrew = |at: usize| text.get(at).is_some_and(|it| ('א'..='ת').contains(it));
+        if QUOTES.contains(&text[at]) && is_hebrew(at - 1) && is_hebrew(at + 1) && !is_hebrew(at + 2) {
+            text[at] = ' ';
+        }
+    }
+    String::from_iter(text)
 }
 
 fn keys(terms: &[Term], is_quoted: bool) -> Keys {
