@@ -173,10 +173,17 @@ def test_an_admin_manages_and_upgrades_a_created_room(site):
     settle(site, "managed")
     assert membership(admin, there, friend.id) == "invite"
 
+    muted = visitor(site, "managed", there)
+    site.ok("member_set", room="managed", user=muted.id, muted=True)
+    await_level(admin, there, muted, -1)
+
     upgraded = admin.ok("POST", ["rooms", there, "upgrade"], {"new_version": "12"})["replacement_room"]
     admin.set_level(upgraded, site.bot, 100)
     wait_until("the link follows", lambda: site.bridge.links()["managed"]["matrix_room"] == upgraded)
     settle(site, "managed")
+    await_level(admin, upgraded, muted, -1)
+    site.ok("member_set", room="managed", user=muted.id, muted=False)
+    await_level(admin, upgraded, muted, None)
 
 
 def test_an_upgrade_of_a_closed_room_asks_for_an_invitation_and_reports_the_gap(site):

@@ -6,7 +6,7 @@ use crate::failure::{Code, Result, unless_refused};
 use crate::links::{Context, ReplacedRoom, create};
 use crate::matrix::event::Event;
 use crate::matrix::state::RoomState;
-use crate::outbound::sending;
+use crate::outbound::{levels, sending};
 use crate::output::Report;
 use crate::owed::redactions;
 
@@ -20,6 +20,7 @@ pub(super) async fn follow(cx: &Context, tombstone: &Event) -> Result {
     let via = Some(tombstone.server().into());
     let (old, new) = (cx.matrix_room(), create::adopt(cx, room, via, true).await?);
     report_hidden_history(cx, &new).await?;
+    levels::prepare_upgrade(cx).await?;
 
     cx.update(|it| {
         it.matrix_rooms.push(new.clone());

@@ -13,6 +13,7 @@ use crate::failure::{Code, Result, unless_refused};
 use crate::keys::digest;
 use crate::links::Context;
 use crate::matrix::LEVELS_EVENT;
+use crate::matrix::event::Event;
 use crate::matrix::state::{
     ADMIN, MODERATOR, RoomState, SILENT, administered_levels, created_levels, level, user_level,
 };
@@ -30,7 +31,7 @@ fn silenced(cx: &Context) -> Table<'_, Option<i64>> {
     cx.table("silenced")
 }
 
-/// The users whose level an earlier release has set, without keeping their own.
+/// The users whose level the bridge has set without keeping their own: in a created room, or in an earlier release.
 fn overwritten(cx: &Context) -> Table<'_, bool> {
     cx.table("levels")
 }
@@ -38,6 +39,38 @@ fn overwritten(cx: &Context) -> Table<'_, bool> {
 /// Takes a negative level from Matrix that has made its user a reader, so that a new role lifts it.
 pub(crate) fn note_silenced(cx: &Context, id: &str) {
     silenced(cx).put(id, &None);
+}
+
+/// Takes each event of a rebuild. The event in which the bot has restricted a user confirms their own level.
+pub(crate) fn recover_own(cx: &Context, event: &Event) {
+    if event.kind != LEVELS_EVENT || event.state_key() != Some("") || !event.previous().is_object() {
+        return;
+    }
+
+    let levels = event.content();
+    let users = levels["users"].as_object().into_iter().flat_map(Map::keys);
+    for id in users.filter(|id| user_level(levels, id) < 0 && user_level(event.previous(), id) >= 0) {
+        let own = levels[REPLACED][key_of(id)]["own"].as_i64().filter(|_| event.sender == cx.names.bot());
+        if own.is_some() {
+            silenced(cx).put(id, &own);
+        } else if silenced(cx).get(id).flatten().is_some() {
+            silenced(cx).delete(id);
+        }
+    }
+}
+
+/// An upgrade copies a created room's levels. Those for roles and mutes must not count as the new room's own.
+pub(crate) async fn prepare_upgrade(cx: &Context) -> Result {
+    if !cx.record().is_created {
+        return Ok(());
+    }
+
+    let levels = unless_refused(cx.state(LEVELS_EVENT, "").await)?.unwrap_or_default();
+    let users = levels["users"].as_object().into_iter().flat_map(Map::keys);
+    for id in users.filter(|id| [SILENT, MODERATOR].contains(&user_level(&levels, id))) {
+        overwritten(cx).put(id, &true);
+    }
+    Ok(())
 }
 
 pub(super) async fn apply(cx: &Context, id: &str, standing: &Standing) -> Result {

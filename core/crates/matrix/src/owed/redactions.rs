@@ -1,5 +1,6 @@
 //! Redactions, which stay in the database while the homeserver refuses them.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
@@ -19,9 +20,14 @@ const OWED: &str = "owed";
 /// The Matrix rooms to which the bot has been invited back.
 const READMISSIONS: &str = "readmissions";
 const ABANDONED: &str = "abandoned";
+/// The most that the homeserver's list of links has.
+const LISTED_MAX: usize = 200;
 
-#[derive(Debug, Serialize, Deserialize)]
-struct Redaction {
+/// By link and event.
+pub(crate) type Listed = BTreeMap<u64, BTreeMap<String, Redaction>>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Redaction {
     room: String,
     /// The sender of the event to redact.
     sender: String,
@@ -29,6 +35,31 @@ struct Redaction {
 
 pub(super) fn count(shared: &Shared, link: &Link) -> u64 {
     link.table(shared, "counts").get(OWED).unwrap_or(0)
+}
+
+pub(crate) fn is_due(cx: &Context, event: &str) -> bool {
+    cx.table::<Redaction>(OWED).get(event).is_some()
+}
+
+/// Those to keep outside the database. Each link that owes some has an equal share.
+pub(crate) fn to_list(shared: &Shared) -> Listed {
+    let links = shared.links.borrow();
+    let owing = links.values().filter(|it| count(shared, it) > 0).take(LISTED_MAX);
+    let share = LISTED_MAX / owing.clone().count().max(1);
+    owing.map(|it| (it.id, BTreeMap::from_iter(it.table(shared, OWED).from("", share)))).collect()
+}
+
+/// Stores those that the database lacks.
+pub(crate) fn take_listed(shared: &Shared, listed: &Listed) {
+    for link in shared.links.borrow().values() {
+        for (event, redaction) in listed.get(&link.id).into_iter().flatten() {
+            let owed = link.table(shared, OWED);
+            if owed.get(event).is_none() {
+                owed.put(event, redaction);
+                link.table(shared, "counts").put(OWED, &(count(shared, link) + 1));
+            }
+        }
+    }
 }
 
 /// Redacts an event of `sender`, now or as soon as the homeserver allows it.

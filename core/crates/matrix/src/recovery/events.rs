@@ -16,6 +16,8 @@ use crate::matrix::event::Event;
 use crate::matrix::{MESSAGE_EVENT, REACTION_EVENT, REDACTION_EVENT, Timeline};
 use crate::media;
 use crate::outbound::sending::{self, MARK};
+use crate::outbound::{levels, members};
+use crate::owed::{redactions, users};
 
 /// The most entries of one millisecond that are compared with a redacted event.
 const SIMULTANEOUS_MAX: usize = 20;
@@ -45,9 +47,24 @@ pub(super) async fn match_page(cx: &Context, survey: &mut Survey, page: &Timelin
     let mut entries = Vec::new();
     for event in page.events.iter().flatten() {
         anchors::note_handled(cx, event);
+        levels::recover_own(cx, event);
+        note_own_event(cx, survey, event);
         match_event(cx, survey, event, &mut entries).await?;
     }
     Ok(())
+}
+
+fn note_own_event(cx: &Context, survey: &mut Survey, event: &Event) {
+    // An interrupted rebuild may have sent redactions.
+    if !cx.names.is_ours(&event.sender) || event.kind == REDACTION_EVENT {
+        return;
+    }
+    survey.active_until = survey.active_until.max(event.time());
+
+    // A ghost keeps its name when all of its messages are redacted.
+    if let Some(user) = cx.names.name_of(&event.sender) {
+        users::note(cx, &user);
+    }
 }
 
 /// `entries` is the page of history that was read last.
@@ -59,6 +76,11 @@ async fn match_event(cx: &Context, survey: &mut Survey, event: &Event, entries: 
     let is_content = matches!(&*event.kind, MESSAGE_EVENT | REACTION_EVENT);
     let is_earlier = event.time() < cx.record().after_entry / NANOSECONDS_PER_MS;
     if !is_content || is_earlier || cx.has_seen(&event.id) || cx.mapping_of(&event.id).is_some() {
+        return Ok(());
+    }
+
+    // It may be a second copy, which must not take the place of the copy that stays.
+    if redactions::is_due(cx, &event.id) {
         return Ok(());
     }
 
@@ -83,6 +105,8 @@ fn match_carried(cx: &Context, survey: &mut Survey, event: &Event) {
         if let Some((seq, mapping)) = cx.mapping_of(target) {
             cx.retire(seq, mapping.sender == event.sender);
         }
+    } else if event.membership().is_some_and(|it| it.1 == "ban") {
+        members::note_carried_ban(cx, event);
     } else if cx.has_seen(&event.id) && event.redacted_by().is_some() {
         disregard(cx, event);
     } else if let Some(mapping) = found.mapping {

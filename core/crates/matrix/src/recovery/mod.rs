@@ -53,6 +53,8 @@ pub(crate) struct Survey {
     is_room_gone: bool,
     /// The time of the oldest entry in Unix milliseconds, if entries after the link's position have expired.
     expired_until: u64,
+    /// The time of the bridge's last event, in Unix milliseconds.
+    active_until: u64,
     /// An index into the link's Matrix rooms.
     room: usize,
     token: Option<String>,

@@ -3,6 +3,7 @@
 //! Invariant: a link takes no step until the homeserver lists it as it is. Links are numbered in order and only move
 //! forward, so either copy of the list may be the older one.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,6 +17,7 @@ use crate::links::create::links_made;
 use crate::links::{self, Context, Ending, Link, Record, ReplacedRoom};
 use crate::matrix::Request;
 use crate::output::Direction;
+use crate::owed::redactions;
 use crate::scheduler::{NEVER, Task};
 use crate::shared::{Port, Shared};
 use crate::store::{Table, ordered};
@@ -102,6 +104,9 @@ struct List {
     carried: u64,
     links_made: u64,
     links: BTreeMap<u64, Listing>,
+    /// The refused redactions. The erasures that have ordered them may expire.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    owed: redactions::Listed,
 }
 
 #[derive(Debug, Default)]
@@ -236,6 +241,7 @@ async fn synchronize(port: &Port, writer: u64) -> Result {
         carried: port.totals.borrow().carried[Direction::FromMatrix as usize],
         links_made: links_made(port),
         links: port.links.borrow().iter().map(|(id, link)| (*id, Listing::of(&link.record()))).collect(),
+        owed: redactions::to_list(port),
     };
     let is_kept = found == written || note["is_too_long"] == true || list.links_made == 0;
     if is_kept && written.as_ref() == Some(&list) {
@@ -260,6 +266,9 @@ async fn write(port: &Port, list: &List) -> Result {
     let text = serde_json::to_string(list).expect("it is plain data");
     let content = json!({"has_linked": true, "list": text});
     match port.execute(Request::SetNote { content }).await {
+        Err(failure) if failure.errcode == "M_TOO_LARGE" && !list.owed.is_empty() => {
+            Box::pin(write(port, &List { owed: BTreeMap::new(), ..list.clone() })).await
+        }
         Err(failure) if failure.errcode == "M_TOO_LARGE" => {
             // An outdated list could bring back a link that has ended.
             let content = json!({"has_linked": true, "is_too_long": true});
@@ -309,6 +318,10 @@ fn merge(port: &Port, list: &List) -> Result {
             }
         }
         replace(port, *id, record);
+    }
+
+    if is_behind {
+        redactions::take_listed(port, &list.owed);
     }
     Ok(())
 }

@@ -75,6 +75,13 @@ fn was_handled(cx: &Context, survey: &Survey, event: &Event) -> bool {
     if event.is_content() && event.time() <= survey.expired_until {
         return true;
     }
+    // Repeating a kick or the end of a ban could undo a later decision. Those of the outage are still to be carried.
+    if event.state_key().is_some() && event.time() <= survey.expired_until.min(survey.active_until) {
+        return true;
+    }
+    if redactions::is_due(cx, &event.id) {
+        return true;
+    }
 
     let Some(horizon) = &survey.horizon else { return false };
     // Federation inserts events into the past, and a relation waits for its target.
