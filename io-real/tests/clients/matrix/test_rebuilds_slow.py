@@ -10,7 +10,7 @@ from homeservers import Synapse
 from servers import wait_until
 from test_bridge import linked, membership, publish
 from test_guest_slow import await_level, existing, visitor
-from test_removals_slow import adopted, expire, outage, set_levels
+from test_removals_slow import adopted, expire, outage, public_name, set_levels
 from test_restores_slow import add_member, bot_of
 
 
@@ -98,8 +98,8 @@ def test_a_deleted_user_without_messages_loses_their_name(site):
     site.ok("erase", room="names", seq=seq)
     site.ok("member_remove", room="names", user="eve")
     wait_until("the ghost leaves", lambda: membership(bob, there, ghost) == "leave")
-    assert bob.ok("GET", ["profile", ghost])["displayname"] == "Eve E."
+    assert public_name(site, ghost) == "Eve E."
 
     with lost_database(site):
         site.ok("user_delete", user="eve")
-    wait_until("the name is gone", lambda: not bob.request("GET", ["profile", ghost])[1].get("displayname"))
+    wait_until("the name is gone", lambda: public_name(site, ghost) == "")

@@ -63,6 +63,12 @@ def owed(site):
     return json.loads(site.bridge.run("status", "--json"))["owed"]
 
 
+def public_name(site, user):
+    """It is empty for a user without a name, and `None` if Synapse refuses the query."""
+    status, profile = User(site.homeserver.url, None, None).request("GET", ["profile", user])
+    return profile.get("displayname", "") if status in (200, 404) else None
+
+
 def texts_by(site, room, user):
     entries = [it for it in site.entries(room) if it["author"] == user.id and it["kind"] == 1]
     return [it["body"]["text"] for it in entries if "body" in it]
@@ -251,13 +257,10 @@ def test_a_deleted_user_who_is_in_no_room_loses_their_public_name(site):
     site.ok("member_remove", room="left", user="eve")
     wait_until("the ghost leaves", lambda: membership(bob, there, ghost) == "leave")
 
-    def name():
-        return User(site.homeserver.url, None, None).request("GET", ["profile", ghost])[1].get("displayname")
-
-    assert name() == "Eve E."
+    assert public_name(site, ghost) == "Eve E."
     with outage(site):
         site.ok("user_delete", user="eve")
-    wait_until("the name is gone", lambda: not name())
+    wait_until("the name is gone", lambda: public_name(site, ghost) == "")
 
 
 def test_an_erased_matrix_account_loses_its_name(site, admin_token):
