@@ -118,8 +118,10 @@ test("a transfer outlasts an outage, and gets a fresh URL only when its own has 
   const client = await withStore(t, (request, response) => response.writeHead(statuses.shift() ?? 503).end());
   const target = await client.call();
   let signed = 0;
-  client.call = async () => ({ ...target, attachment: `id ${++signed}` });
+  const cancelled = [];
+  client.call = async (method, { attachment }) => (method === "upload_cancel" ? cancelled.push(attachment) : { ...target, attachment: `id ${++signed}` });
   assert.equal((await upload(client, "r", randomBytes(3))).id, "id 2");
+  assert.deepEqual(cancelled, ["id 1"]);
   await assert.rejects(download(client, "r", FILE, { retryMs: 5 }), { reason: "transfer_failed", message: /status 503$/ });
 });
 
