@@ -49,6 +49,24 @@ pub fn collect_edge(out: &mut Snapshot, edge: &Edge) {
         out.add("edge_tenant_connections_limit", "The most that it may have now.", &labels, share.limit);
     }
 
+    attachments(out, edge);
+
+    let (shard, (view, primary)): (Label<'_>, _) = (("shard", &edge.config().shard.0), edge.leader());
+    let help = "Time from the first command of a request to the shard's reply.";
+    out.add("edge_request_duration_seconds", help, &[shard], edge.request_latency());
+    out.add("edge_view", "The shard's view, as the edge knows it.", &[shard], view);
+    out.add("edge_primary", "The id of that view's primary.", &[shard], u64::from(primary.0));
+    for ((error, sent), http) in REGISTRY.iter().zip(edge.refusals()).zip(http_refusals()) {
+        let count = sent + http;
+        if count > 0 || error.code < OPERATOR_ERRORS {
+            out.add("edge_refusals_total", "Errors sent to clients.", &[("error", &error.name)], count);
+        }
+    }
+    limits(out, edge);
+    webhooks(out, edge);
+}
+
+fn attachments(out: &mut Snapshot, edge: &Edge) {
     for (tenant, bytes, limits) in edge.attachment_bytes() {
         let labels: [Label<'_>; 1] = [("tenant", &tenant.0)];
         out.add(
@@ -71,20 +89,6 @@ pub fn collect_edge(out: &mut Snapshot, edge: &Edge) {
             report.has_foreign || report.has_locked || report.is_abandoned,
         );
     }
-
-    let (shard, (view, primary)): (Label<'_>, _) = (("shard", &edge.config().shard.0), edge.leader());
-    let help = "Time from the first command of a request to the shard's reply.";
-    out.add("edge_request_duration_seconds", help, &[shard], edge.request_latency());
-    out.add("edge_view", "The shard's view, as the edge knows it.", &[shard], view);
-    out.add("edge_primary", "The id of that view's primary.", &[shard], u64::from(primary.0));
-    for ((error, sent), http) in REGISTRY.iter().zip(edge.refusals()).zip(http_refusals()) {
-        let count = sent + http;
-        if count > 0 || error.code < OPERATOR_ERRORS {
-            out.add("edge_refusals_total", "Errors sent to clients.", &[("error", &error.name)], count);
-        }
-    }
-    limits(out, edge);
-    webhooks(out, edge);
 }
 
 fn limits(out: &mut Snapshot, edge: &Edge) {

@@ -44,14 +44,7 @@ impl Homeserver {
                 self.write(Event::member(&room, &sender, &sender, "leave"), None)
             }
             Request::Member { room, user, change } => {
-                let membership = match change {
-                    Change::Invite => "invite",
-                    Change::Ban => "ban",
-                    _ if (change == Change::Unban) == (self.rooms.membership(&room, &user) == "ban") => {
-                        "leave"
-                    }
-                    _ => return Err((403, "M_BAD_STATE")),
-                };
+                let membership = self.membership_after(&room, &user, change)?;
                 self.write(Event::member(&room, &bot, &user, membership), None)
             }
             Request::Send { sender, room, kind, transaction, content, time } => {
@@ -75,6 +68,16 @@ impl Homeserver {
             | Request::GetState { room, .. }
             | Request::Messages { room, .. }
             | Request::Event { room, .. } => self.read(&room, request),
+        }
+    }
+
+    fn membership_after(&self, room: &str, user: &str, change: Change) -> Result<&'static str, Refusal> {
+        let is_banned = self.rooms.membership(room, user) == "ban";
+        match change {
+            Change::Invite => Ok("invite"),
+            Change::Ban => Ok("ban"),
+            _ if (change == Change::Unban) == is_banned => Ok("leave"),
+            _ => Err((403, "M_BAD_STATE")),
         }
     }
 
