@@ -67,6 +67,8 @@ pub(crate) struct Context<C> {
     pub(crate) outcomes: Table<(String, Result<Value, Failure>)>,
     /// The cluster's id, or empty until it is known on this connection.
     pub(crate) cluster: String,
+    /// The clusters that lacked this registered device: other deployments, or restores of backups from before it.
+    pub(crate) unproven_clusters: Table<()>,
     /// The server has been seen to have this device, with packages whose private keys are here.
     pub(crate) is_listed: bool,
     /// The time of the next such check.
@@ -143,5 +145,6 @@ impl<C: Crypto> Context<C> {
         self.pins.save(writes);
         self.revoked.save(writes);
         self.outcomes.save(writes);
+        self.unproven_clusters.save(writes);
     }
 }

@@ -19,7 +19,7 @@ const TEXT_SIZE = 300;
 const CHUNK = 24_576;
 
 export interface ExportOptions {
-  /** Receives the rooms that could not be read to their heads, and lets the export continue. `*` stands for rooms that could not be listed. */
+  /** Receives the rooms that could not be read to their heads, and lets the export continue. `*` stands for rooms that could not be listed, or whose history is still to come. */
   onBehind?: (rooms: string[]) => void;
 }
 

@@ -316,7 +316,7 @@ export class Encryption {
 
   /** Reads all rooms, and resolves when this device has sent, received and backed up all history so far. */
   async syncHistory(): Promise<HistoryStatus> {
-    await this.#port.run({ history: { catch_up: { rooms: null, partial: false } } });
+    await this.#port.run({ history: "read_rooms" });
     return this.#port.run({ history: "flush" });
   }
 

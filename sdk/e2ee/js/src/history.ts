@@ -25,6 +25,7 @@ export type HistoryCommand =
   | { delete_backup: string | null }
   | { restore: string | null }
   | { link_only: string }
+  | "read_rooms"
   | { catch_up: { rooms: string[] | null; partial: boolean } }
   | { export_part: [part: ArchivePart, texts: Text[]] }
   | { import_part: [part: ArchivePart, data: string, recoveryKey: string | null] };

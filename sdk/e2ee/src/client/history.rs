@@ -32,7 +32,7 @@ impl Encryption {
 
     /// Reads all rooms, and returns when this device has sent, received and backed up all history so far.
     pub async fn sync_history(&self) -> Result<HistoryStatus> {
-        self.run_history::<Value>(HistoryCommand::CatchUp { rooms: None, partial: false }).await?;
+        self.run_history::<Value>(HistoryCommand::ReadRooms).await?;
         self.run_history(HistoryCommand::Flush).await
     }
 

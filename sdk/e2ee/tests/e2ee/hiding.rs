@@ -3,7 +3,7 @@
 use serde_json::json;
 use tigerchat_e2ee::{Cause, Command, Draft, Event};
 use tigerchat_e2ee_scenarios::ModelCrypto;
-use tigerchat_e2ee_scenarios::bed::refusal;
+use tigerchat_e2ee_scenarios::bed::{Server, refusal};
 
 use crate::bed::{ADA, BOB, Bed, OpenMls, ROOM, team};
 
@@ -79,7 +79,7 @@ fn texts_follow_their_entries_between_two_backups() {
 }
 
 #[test]
-fn a_room_that_a_backup_lacks_is_hidden_and_a_deleted_room_is_erased() {
+fn a_room_that_is_missing_or_deleted_is_hidden_until_a_restore() {
     let mut bed = team_with_text();
     let complete = bed.server.clone();
     let mut partial = complete.clone();
@@ -90,7 +90,56 @@ fn a_room_that_a_backup_lacks_is_hidden_and_a_deleted_room_is_erased() {
     bed.restore(&complete);
     assert_eq!(bed.read(BOB, ROOM), ["precious"]);
     bed.backend("room_delete", json!({"room": ROOM}));
-    assert!(!is_stored(&bed, "precious"));
+    assert!(bed.read(BOB, ROOM).is_empty());
+
+    bed.restore(&complete);
+    assert_eq!(bed.read(BOB, ROOM), ["precious"]);
+}
+
+/// Gives the room a longer log than bob has read, of which only the last entry is kept.
+fn outgrow_and_expire(bed: &mut Bed<ModelCrypto>) {
+    for number in 0..20 {
+        bed.backend("member_set", json!({"room": ROOM, "user": format!("user{number}")}));
+    }
+    bed.room(ROOM).first = bed.room(ROOM).head();
+}
+
+#[test]
+fn the_retention_of_a_later_room_with_the_same_name_deletes_no_text() {
+    let mut bed = team_with_text();
+    let backup = bed.server.clone();
+    bed.stop(BOB);
+    bed.backend("room_delete", json!({"room": ROOM}));
+    bed.create_room(ROOM, &["bob"]);
+    outgrow_and_expire(&mut bed);
+    bed.start(BOB);
+    assert!(bed.read(BOB, ROOM).is_empty());
+
+    bed.restore(&backup);
+    assert_eq!(bed.read(BOB, ROOM), ["precious"]);
+}
+
+#[test]
+fn foreign_data_at_the_same_address_deletes_no_text_and_gets_no_draft() {
+    let mut bed = team_with_text();
+    let own = bed.server.clone();
+    bed.stop(BOB);
+    bed.restore(&Server::default());
+    bed.create_room(ROOM, &["bob"]);
+    bed.room(ROOM).epoch = own.rooms[ROOM].epoch;
+    outgrow_and_expire(&mut bed);
+
+    // At the second visit, the foreign cluster has the device.
+    let mut other = own;
+    for expected in [&[][..], &["precious"], &[], &["precious"]] {
+        bed.open(BOB).unwrap();
+        let draft = Draft { room: ROOM.into(), body: Some(json!("secret").to_string()), ..Draft::default() };
+        assert!(bed.run(BOB, Command::Send(draft)).unwrap_err().is(Cause::RoomDeleted));
+
+        bed.run(BOB, Command::Sync(ROOM.into(), None)).unwrap();
+        assert_eq!(bed.read(BOB, ROOM), expected);
+        std::mem::swap(&mut bed.server, &mut other);
+    }
 }
 
 #[test]

@@ -423,3 +423,40 @@ fn the_history_of_a_link_waits_for_a_room_that_is_out_of_reach() {
     assert_eq!(bed.read(new, ROOM), ["one"]);
     assert_eq!(vault(&bed), None);
 }
+
+#[test]
+fn an_export_waits_for_the_backup_and_reports_one_that_has_stalled() {
+    let mut bed = with_backup(ModelCrypto::new(1));
+    bed.send(ADA, ROOM, "one");
+    let name = vault(&bed).unwrap();
+    bed.intercept(move |server, _, user, call| match call.method {
+        "history" if call.params["room"] == name => Err(json!(Failure::from(Cause::Unanswered))),
+        method => server.call(user, method, &call.params),
+    });
+
+    let new = recover(&mut bed);
+    let export = |partial| HistoryCommand::CatchUp { rooms: None, partial };
+    assert!(run(&mut bed, new, export(false)).unwrap_err().is(Cause::RoomsBehind));
+    assert_eq!(run(&mut bed, new, export(true)).unwrap()["behind"], json!(["*"]));
+    run(&mut bed, new, HistoryCommand::ReadRooms).unwrap();
+
+    let id = bed.begin(new, Command::History(export(false)));
+    bed.pass(1_000);
+    assert!(bed.apps[new].outcome(&id).is_none());
+
+    bed.stop_intercepting();
+    bed.pass(MINUTE);
+    assert_eq!(bed.apps[new].outcome(&id).unwrap().unwrap()["behind"], json!([]));
+    assert_eq!(bed.read(new, ROOM), ["one"]);
+}
+
+#[test]
+fn a_link_without_history_does_not_fail_an_export() {
+    let mut bed = team(ModelCrypto::new(1));
+    let (new, code) = show_code(&mut bed);
+    run(&mut bed, BOB, HistoryCommand::LinkOnly(code)).unwrap();
+
+    bed.open(new).unwrap();
+    let result = run(&mut bed, new, HistoryCommand::CatchUp { rooms: None, partial: false });
+    assert_eq!(result.unwrap()["behind"], json!([]));
+}

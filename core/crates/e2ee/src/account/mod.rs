@@ -238,6 +238,10 @@ impl Account {
         let own = listed.iter().find(|it| it["device"] == *cx.keys.device).unwrap_or(&Value::Null);
         let is_same_cluster = self.stored.cluster == cx.cluster;
         let is_certified = own.bytes("certificate") == cx.keys.credential[..CERTIFICATE_BYTES];
+        if own.is_null() && !is_same_cluster && cx.keys.registered > 0 {
+            cx.unproven_clusters.insert(cx.cluster.clone(), ());
+        }
+
         if own.is_null() && is_same_cluster {
             return Err(Cause::DeviceRemoved.into());
         } else if !is_certified {

@@ -13,12 +13,19 @@ use crate::failure::Failure;
 
 /// The command ends if no room that it waits for has advanced for this long.
 const TIMEOUT: u64 = 30 * SECOND;
-/// It stands among the rooms that are behind for those that the server could not list.
+/// It stands among the rooms that are behind for those that the server could not list, or whose history is still to come.
 const UNLISTED: &str = "*";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Sync,
+    Export,
+    PartialExport,
+}
 
 pub(super) struct CatchUp {
     id: String,
-    is_partial: bool,
+    purpose: Purpose,
     awaits_listing: bool,
     rooms: BTreeSet<String>,
     unread: BTreeSet<String>,
@@ -27,8 +34,14 @@ pub(super) struct CatchUp {
     deadline: u64,
 }
 
+impl CatchUp {
+    pub(super) fn extend(&mut self, now: u64) {
+        self.deadline = now + TIMEOUT;
+    }
+}
+
 impl<C: Crypto> Device<C> {
-    pub(super) fn begin_catch_up(&mut self, id: String, rooms: Option<Vec<String>>, is_partial: bool) {
+    pub(super) fn begin_catch_up(&mut self, id: String, rooms: Option<Vec<String>>, purpose: Purpose) {
         let awaits_listing = rooms.is_none();
         if awaits_listing {
             self.restart_listing();
@@ -41,7 +54,7 @@ impl<C: Crypto> Device<C> {
         }
         self.history.catch_ups.push(CatchUp {
             id,
-            is_partial,
+            purpose,
             awaits_listing,
             unread: names.clone(),
             rooms: names,
@@ -53,14 +66,14 @@ impl<C: Crypto> Device<C> {
     /// Takes the answer to any read of a room.
     pub(super) fn note_progress(&mut self, room: &str, outcome: &Result<Value, Failure>) {
         for catch_up in self.history.catch_ups.iter_mut().filter(|it| it.unread.contains(room)) {
-            catch_up.deadline = self.cx.now + TIMEOUT;
+            catch_up.extend(self.cx.now);
             if outcome.as_ref().is_err_and(|it| it.name == "forbidden") {
                 catch_up.forbidden.insert(room.into());
             }
         }
     }
 
-    pub(super) fn poll_catch_ups(&mut self) {
+    pub(super) fn poll_catch_ups(&mut self, expects_texts: bool) {
         for mut catch_up in std::mem::take(&mut self.history.catch_ups) {
             if catch_up.awaits_listing {
                 catch_up.awaits_listing = !self.has_listed_all();
@@ -69,19 +82,21 @@ impl<C: Crypto> Device<C> {
             }
             catch_up.unread.retain(|name| self.rooms.get(name).is_some_and(|it| !it.is_read()));
 
-            let is_done = !catch_up.awaits_listing && catch_up.unread.is_empty();
+            let lacks_unnamed =
+                catch_up.awaits_listing || (expects_texts && catch_up.purpose != Purpose::Sync);
+            let is_done = !lacks_unnamed && catch_up.unread.is_empty();
             if is_done || self.owner.is_offline() || self.cx.is_due(catch_up.deadline) {
-                self.end_catch_up(catch_up);
+                self.end_catch_up(catch_up, lacks_unnamed);
             } else {
                 self.history.catch_ups.push(catch_up);
             }
         }
     }
 
-    fn end_catch_up(&mut self, catch_up: CatchUp) {
+    fn end_catch_up(&mut self, catch_up: CatchUp, lacks_unnamed: bool) {
         let mut behind = Vec::from_iter(catch_up.unread.into_iter().chain(catch_up.forbidden));
-        behind.extend(catch_up.awaits_listing.then(|| UNLISTED.into()));
-        if !behind.is_empty() && !catch_up.is_partial {
+        behind.extend(lacks_unnamed.then(|| UNLISTED.into()));
+        if !behind.is_empty() && catch_up.purpose != Purpose::PartialExport {
             return self.cx.done(catch_up.id, Err(Failure::rooms_behind(&behind)));
         }
 

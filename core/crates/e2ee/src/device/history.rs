@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::Device;
-use super::catch_up::CatchUp;
+use super::catch_up::{CatchUp, Purpose};
 use crate::account::linking::{RECOVERY_KEY, grant};
 use crate::api::{Call, Event, Text};
 use crate::calls::Lane;
@@ -61,7 +61,12 @@ impl<C: Crypto> Device<C> {
                 return self.history.flushes.push(id);
             }
             HistoryCommand::LinkOnly(code) => return self.link(id, &code, false),
-            HistoryCommand::CatchUp { rooms, partial } => return self.begin_catch_up(id, rooms, partial),
+            HistoryCommand::CatchUp { rooms, partial } => {
+                self.history.vaults.values_mut().filter(|it| it.expects_texts()).for_each(Vault::flush);
+                let purpose = if partial { Purpose::PartialExport } else { Purpose::Export };
+                return self.begin_catch_up(id, rooms, purpose);
+            }
+            HistoryCommand::ReadRooms => return self.begin_catch_up(id, None, Purpose::Sync),
             HistoryCommand::ExportPart(part, texts) => {
                 Ok(archive::encode(&mut self.cx, Some(part), texts).into())
             }
@@ -179,6 +184,9 @@ impl<C: Crypto> Device<C> {
 
     pub(super) fn on_vault_reply(&mut self, name: &str, call: &Call, outcome: Result<Value, Failure>) {
         if let Some(vault) = self.history.vaults.get_mut(name) {
+            if vault.expects_texts() && call.method == "history" && outcome.is_ok() {
+                self.history.catch_ups.iter_mut().for_each(|it| it.extend(self.cx.now));
+            }
             vault.on_reply(&mut self.cx, &mut self.rooms, call, outcome);
         }
     }
@@ -199,7 +207,6 @@ impl<C: Crypto> Device<C> {
         if let Some(Source { secret, role }) = self.account.history_source.take() {
             self.begin_vault(secret, role);
         }
-        self.poll_catch_ups();
 
         let is_caught_up = !self.history.vaults.is_empty()
             && self.has_listed_all()
@@ -210,6 +217,7 @@ impl<C: Crypto> Device<C> {
                 vault.poll(&mut self.cx, &mut self.rooms, is_caught_up);
             }
         }
+        self.poll_catch_ups(self.history.vaults.values().any(Vault::expects_texts));
 
         let is_restoring = self.history.vaults.values().any(Vault::is_restoring);
         let may_log_out = self.history.logout_at.is_some() && self.has_uploaded();

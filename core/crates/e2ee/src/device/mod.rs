@@ -82,6 +82,7 @@ impl<C: Crypto> Device<C> {
             revoked: Table::load(records, "revoked/".into()),
             outcomes: Table::load(records, "outcome/".into()),
             cluster: String::new(),
+            unproven_clusters: Table::load(records, "unproven/".into()),
             is_listed: false,
             check_at: 0,
             is_restoring: false,

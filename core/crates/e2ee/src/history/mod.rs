@@ -45,11 +45,14 @@ pub enum HistoryCommand {
     /// Like [`Command::Link`](crate::Command::Link), but sends no texts.
     LinkOnly(String),
     /// Reads these rooms, or all, to their heads. Gives the `rooms`, each with the range `from` and `to` of its texts, and
-    /// the names of those that are `behind`. Unless it is `partial`, it fails if there are any.
+    /// the names of those that are `behind`. Unless it is `partial`, it fails if there are any. It also waits for the
+    /// texts of a backup or a link.
     CatchUp {
         rooms: Option<Vec<String>>,
         partial: bool,
     },
+    /// Like [`Self::CatchUp`] for all rooms, but it waits for no backup or link.
+    ReadRooms,
     /// Gives a part of an archive in base64.
     ExportPart(ArchivePart, Vec<Text>),
     /// Takes such a part, and a recovery key. Gives the number of texts that still exist.

@@ -203,9 +203,16 @@ impl Vault {
 
     /// Whether it brings texts to a new device, and has lately made progress.
     pub(crate) fn is_restoring(&self) -> bool {
-        let is_reading =
-            matches!(self.role(), Some(Role::Restore | Role::Receiver)) && !self.state.is_complete;
-        is_reading && self.error.is_none() && self.retries < ABSENCES_AWAITED
+        self.is_receiving() && self.error.is_none() && self.retries < ABSENCES_AWAITED
+    }
+
+    /// Whether texts are still to come: it is restoring, or has found its vault and has stalled.
+    pub(crate) fn expects_texts(&self) -> bool {
+        self.is_restoring() || (self.is_receiving() && self.state.epoch > 0)
+    }
+
+    fn is_receiving(&self) -> bool {
+        matches!(self.role(), Some(Role::Restore | Role::Receiver)) && !self.state.is_complete
     }
 
     /// Asks for a pass that begins after this call.

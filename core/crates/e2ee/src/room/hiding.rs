@@ -24,6 +24,9 @@ struct HiddenText {
     text: Text,
     /// The value of [`Progress::days`] when it was hidden.
     day: u64,
+    /// The room's log may be another deployment's, so its retention does not apply.
+    #[serde(default)]
+    is_detached: bool,
 }
 
 /// The texts from a sequence on, which are of the room with this epoch.
@@ -31,6 +34,8 @@ struct HiddenText {
 struct Tail {
     epoch: u64,
     from: u64,
+    #[serde(default)]
+    is_detached: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -92,9 +97,26 @@ impl Hiding {
 impl<C: Crypto> Room<C> {
     /// The room is not read until the texts have moved.
     pub(super) fn hide_texts(&mut self, from: u64) {
-        let tail = self.hiding.progress.tail.get_or_insert(Tail { epoch: self.state.epoch, from });
+        let new = Tail { epoch: self.state.epoch, from, is_detached: false };
+        let tail = self.hiding.progress.tail.get_or_insert(new);
         tail.from = tail.from.min(from);
         self.hiding.read = None;
+    }
+
+    /// Hides all texts, and exempts them from retention until they return.
+    pub(super) fn detach_texts(&mut self) {
+        self.hide_texts(1);
+        self.hiding.progress.tail.as_mut().expect("it was just set").is_detached = true;
+
+        let texts = &mut self.hiding.texts;
+        for name in Vec::from_iter(texts.keys().cloned()) {
+            let hidden = texts.remove(&name).expect("it was just listed");
+            texts.insert(name, HiddenText { is_detached: true, ..hidden });
+        }
+    }
+
+    pub(super) fn is_hiding_all(&self) -> bool {
+        self.hiding.progress.tail.is_some_and(|it| it.from == 1)
     }
 
     pub(crate) fn hide_all(&mut self) {
@@ -135,7 +157,9 @@ impl<C: Crypto> Room<C> {
         let day = self.hiding.progress.days;
         for text in texts.iter().filter(|it| it.body.is_some()) {
             let name = name_of(tail.epoch, text.seq, &text.time);
-            self.hiding.texts.insert(name, HiddenText { text: text.clone(), day });
+            self.hiding
+                .texts
+                .insert(name, HiddenText { text: text.clone(), day, is_detached: tail.is_detached });
         }
         self.drop_texts(cx, tail.from);
         self.doubt_texts();
@@ -154,7 +178,7 @@ impl<C: Crypto> Room<C> {
 
     /// The next hidden text that the cursor has passed, and that may have an entry.
     pub(super) fn next_review(&self) -> Option<u64> {
-        let from = self.hiding.progress.review_from?;
+        let from = self.hiding.progress.review_from?.max(self.state.first);
         let (_, text) = self.hiding.tail(self.state.epoch, from).next()?;
         (text.seq <= self.state.seq).then_some(text.seq)
     }
@@ -213,7 +237,8 @@ impl<C: Crypto> Room<C> {
     }
 
     pub(super) fn expire_hidden(&mut self, first: u64) {
-        let expired = self.hiding.tail(self.state.epoch, 0).take_while(|(_, it)| it.seq < first);
+        let range = prefix_of(self.state.epoch, 0)..prefix_of(self.state.epoch, first);
+        let expired = self.hiding.texts.range(range).filter(|(_, it)| !it.is_detached);
         let names = Vec::from_iter(expired.map(|(name, _)| name.clone()));
         self.hiding.delete(&names);
     }

@@ -17,7 +17,7 @@ impl<C: Crypto> Room<C> {
         let has_lost_access = is_gone || matches!(&*error.name, "not_member" | "banned");
         let forgets = has_lost_access && !self.forgetting.is_empty();
         if has_lost_access && self.is_pinned() && !forgets {
-            self.withdraw_texts(cx, is_gone);
+            self.hide_texts(1);
         }
 
         self.state.is_out = true;
@@ -36,14 +36,17 @@ impl<C: Crypto> Room<C> {
         }
     }
 
-    /// The deletion of a room erases its messages. But a cluster with another id may only lack the room.
-    pub(super) fn withdraw_texts(&mut self, cx: &mut Context<C>, is_deleted: bool) {
-        if is_deleted && self.state.cluster == cx.cluster {
-            self.drop_texts(cx, 1);
-            self.expire_hidden(u64::MAX);
-        } else {
-            self.hide_texts(1);
-        }
+    /// Whether the log may be that of another deployment's room with the same name and epoch.
+    pub(super) fn may_be_foreign(&self, cx: &Context<C>) -> bool {
+        let last = &self.state.cluster;
+        let has_moved = !last.is_empty() && *last != cx.cluster;
+        has_moved && [last, &cx.cluster].into_iter().any(|it| cx.unproven_clusters.contains_key(it))
+    }
+
+    /// Keeps the drafts and the texts away from such a log.
+    pub(super) fn detach(&mut self, cx: &mut Context<C>) {
+        self.fail_drafts(cx, &Cause::RoomDeleted.into(), &|it| it.draft.body.is_some());
+        self.detach_texts();
     }
 
     /// The server is asked first, so that a room in use is never forgotten.

@@ -240,7 +240,7 @@ impl<C: Crypto> Room<C> {
         self.end_forgetting(cx, &Err(Cause::RoomInUse.into()));
         if epoch != self.state.epoch {
             if self.is_pinned() {
-                self.withdraw_texts(cx, epoch > self.state.epoch);
+                self.hide_texts(1);
                 self.fail_drafts(cx, &Cause::RoomDeleted.into(), &|it| it.epoch != 0);
             }
             self.forget_group(cx);
@@ -257,7 +257,9 @@ impl<C: Crypto> Room<C> {
             (true, cx.now + pause, info.number("basis"));
         self.reading.waiting.iter_mut().for_each(|it| it.1 = it.1.or(Some(head)));
         self.expect(self.reading.waiting.iter().filter_map(|it| it.1).fold(head, u64::max));
-        self.expire(cx, info.number("first"));
+        if !self.may_be_foreign(cx) {
+            self.expire(cx, info.number("first"));
+        }
         self.note_retention(info.number("retain_bytes"));
         self.end_import_at(head);
         if self.is_located(cx) && self.state.seq + 1 < info.number("first") {
@@ -276,6 +278,10 @@ impl<C: Crypto> Room<C> {
         let next = if entry.is_null() { page.number("head") + 1 } else { entry.number("seq") };
         let (first, last) = (page.number("first"), next.saturating_sub(1));
         let is_intact = (next, entry.number("time")) == (self.state.seq, self.state.time);
+        if !is_intact && self.may_be_foreign(cx) {
+            self.detach(cx);
+        }
+
         self.begin_review();
         if std::mem::replace(&mut self.state.cluster, cx.cluster.clone()).is_empty() {
             if next > 1 {
@@ -320,7 +326,10 @@ impl<C: Crypto> Room<C> {
         if first > self.state.first {
             self.state.first = first;
             self.resending.expire(first);
-            cx.out.writes.push(Write::Drop { room: self.name.clone(), from: 1, to: first - 1 });
+            // The store may still have the texts of another room with this name.
+            if !self.is_hiding_all() {
+                cx.out.writes.push(Write::Drop { room: self.name.clone(), from: 1, to: first - 1 });
+            }
         }
         self.expire_import(first);
         self.expire_hidden(first);

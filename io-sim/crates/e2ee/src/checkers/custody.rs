@@ -16,7 +16,7 @@ fn hidden_text(key: &str, value: &str) -> Option<Text> {
     serde_json::from_value(record["text"].take()).ok()
 }
 
-/// A transaction that drops texts for another reason than retention keeps them as hidden. No scenario deletes its room.
+/// A transaction that drops texts for another reason than retention keeps them as hidden.
 pub(crate) fn check_writes(host: &Host<impl Crypto>, writes: &[Write]) -> Verdict {
     let tail = writes.iter().find_map(|write| match write {
         Write::Drop { from, to, .. } if *to > u32::MAX.into() => Some(*from),
