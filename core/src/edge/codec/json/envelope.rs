@@ -23,7 +23,7 @@ use crate::wire::entry::Digest;
 use crate::wire::hex;
 
 /// Maximum number of members of one method.
-const MEMBERS_MAX: usize = 17;
+const MEMBERS_MAX: usize = 18;
 /// Beside the method, where `as` goes, these would have no effect.
 const CONDITIONS: [&str; 3] = ["epoch", "expect_seq", "idempotency_key"];
 
@@ -352,5 +352,15 @@ impl<'a> Visitor<'a> for &mut Members<'a> {
 
     fn visit_str<E: Error>(self, _: &str) -> Result<bool, E> {
         self.not_an_object()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MEMBERS_MAX, Method};
+
+    #[test]
+    fn the_members_of_every_method_fit() {
+        assert_eq!(Method::rows().map(|row| row.members.len()).max(), Some(MEMBERS_MAX));
     }
 }
