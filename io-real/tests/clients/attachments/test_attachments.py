@@ -199,7 +199,7 @@ def test_each_tenant_has_its_limits_and_a_refusal_names_them(tmp_path, seaweed):
         assert refusal(other, "download", room="r", attachment=attachment)["code"] == 13024
         send(other, "r", bytes(5000), "text/plain")
         site.edit_all(lambda text: text.replace("= 3000", "= 9000"))
-        assert refused(ada, 1) == ("attachment_user_bytes", "2000")
+        assert refused(ada, 1) == ("attachment_user_total", "2000")
         path = site["a"].folder / "tigerchat.toml"
         path.write_text(path.read_text().replace("/files", "/file"))
         assert "to change it, restart the node" in site["a"].reload()

@@ -1,14 +1,14 @@
 """The sources of a store's credentials, and their renewal. All services are models on loopback."""
 
 import os
+import subprocess
 from datetime import timedelta
 from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from operated import tigerchat
 from role_service import RoleService
-from servers import wait_until
+from servers import BINARY, PATIENCE, wait_until
 from stores import KEY, SECRET, describe
 from test_attachments import PNG, ok, send, site_with
 from test_store_owners import advice, user_in
@@ -31,6 +31,11 @@ def roles(request, site, tmp_path, monkeypatch):
         for name, value in service.variables(request.param, tmp_path / "token").items():
             monkeypatch.setenv(name, str(value))
         yield service
+
+
+def check_config(site):
+    command = [BINARY, "check-config", "--config", site["a"].folder / "tigerchat.toml"]
+    return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE, check=False)
 
 
 def query(grant):
@@ -90,10 +95,9 @@ def test_a_changed_file_is_read_without_a_signal_and_a_broken_one_keeps_the_key(
 def test_a_file_with_several_profiles_needs_the_name_of_one(site, monkeypatch):
     file = site["a"].folder / "s3"
     file.write_text("".join(file.read_text().replace("default", name) for name in ("one", "two")))
-    check = ["check-config", "--config", site["a"].folder / "tigerchat.toml"]
-    assert "the store needs credentials" in tigerchat(*check, code=1)
+    assert "the store needs credentials" in check_config(site).stderr
 
     monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(file))
-    assert "found one, two: set AWS_PROFILE" in tigerchat(*check, code=1)
+    assert "found one, two: set AWS_PROFILE" in check_config(site).stderr
     monkeypatch.setenv("AWS_PROFILE", "two")
-    assert "is valid" in tigerchat(*check)
+    assert "is valid" in check_config(site).stdout

@@ -2,6 +2,7 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
+from clients import Chat
 from operated import tigerchat
 from servers import wait_until
 from stores import describe, put, transfer
@@ -26,7 +27,10 @@ def test_a_users_limit_holds_over_all_shards_and_a_deletion_frees_it(tmp_path, m
             assert refusal(ada, "upload", room=room, **FILE)["limit"] == str(50 << 20)
         await_files(site, 2)
 
-        ok(chat_of(site, "backend", "--server"), "user_delete", user="ada")
+        backend = chat_of(site, "backend", "--server")
+        ok(backend, "room_delete", room=rooms[0])
+        await_files(site, 1)
+        ok(backend, "user_delete", user="ada")
         await_files(site, 0)
 
 
@@ -63,7 +67,9 @@ def test_uploads_continue_while_another_shard_is_down(tmp_path, model_store):
         site.spawn("a")
         wait_until("shard 1 serves", lambda: site.status()["leaders"].get("1"))
 
-        ada = user_in(site, room)
+        ada = Chat(site["a"].socket_url())
+        ok(ada, "connect", token=site["a"].mint("ada"))
+        ok(ada, "room_open", room=room)
         ok(ada, "upload", room=room, **FILE)
         assert ada.call("upload", room=room, **FILE)["error"]["temporary"]
 
