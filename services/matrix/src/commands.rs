@@ -1,4 +1,4 @@
-//! `tigerchat-matrix link`, `status` and `unlink`.
+//! `tigerchat-matrix link`, `status`, `settle` and `unlink`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -104,8 +104,22 @@ pub(crate) async fn unlink(config: &Path, room: String, abandons: bool) -> Resul
     }
     report!("{room} is unlinked");
     if is_left(&status) {
-        report!("The bridge has yet to leave the Matrix room. It continues by itself: see `status`.");
+        report!(
+            "The bridge has yet to leave the Matrix room. It does so once nothing is owed: see `status`."
+        );
         print_owed(&status.owed);
+    }
+    Ok(())
+}
+
+pub(crate) async fn settle(config: &Path, room: String, expired: OnExpiry) -> Result<()> {
+    let order = Order::Settle { room: room.clone(), redacts: expired == OnExpiry::Redact };
+    ask(&data_folder(config)?, &order).await?;
+    match expired {
+        OnExpiry::Keep => report!("The expired messages of {room} stay in Matrix."),
+        OnExpiry::Redact => report!(
+            "The expired messages of {room} are being redacted. `status` shows the gap until that is done."
+        ),
     }
     Ok(())
 }
@@ -137,6 +151,11 @@ pub(crate) async fn status(config: &Path, is_json: bool) -> Result<()> {
 fn print_owed(owed: &Owed) {
     for (room, count) in &owed.redactions {
         report!("owed: redactions for {room}: {count}");
+    }
+    for room in &owed.gaps {
+        report!(
+            "owed: erasures for {room} may have expired unread: run `settle {room} --expired redact` or `--expired keep`"
+        );
     }
     for (what, count) in [("deleted users", owed.users), ("files to delete", owed.files)] {
         if count > 0 {

@@ -36,6 +36,7 @@ pub(crate) enum Order {
     Unlink { room: String },
     Abandon { room: String },
     Expiry { room: String, redacts: bool },
+    Settle { room: String, redacts: bool },
     Status,
 }
 
@@ -83,6 +84,7 @@ async fn answer(mut stream: UnixStream, service: &Service<'_>) -> io::Result<()>
             service.update(|bridge| bridge.unlink(&room).map(|()| bridge.abandon_redactions(&room)))
         }
         Order::Expiry { room, redacts } => service.update(|bridge| bridge.redact_expired(&room, redacts)),
+        Order::Settle { room, redacts } => service.update(|bridge| bridge.settle_gap(&room, redacts)),
         Order::Status => Ok(()),
     };
     service.commit().map_err(io::Error::other)?;

@@ -51,6 +51,15 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Settles a gap, in which erasures may have expired before the bridge could read them
+    Settle {
+        room: String,
+        /// What becomes of all messages in Matrix that had expired here by the gap's end
+        #[arg(long, value_name = "ACTION")]
+        expired: commands::OnExpiry,
+        #[command(flatten)]
+        file: File,
+    },
     /// Ends a room's link. Matrix users lose the Matrix room of a private room
     Unlink {
         room: String,
@@ -88,6 +97,7 @@ fn main() -> ExitCode {
             Command::Run(file) => run::run(&file.path()?).await,
             Command::Link { arguments, file } => commands::link(&file.path()?, arguments).await,
             Command::Status { file, json } => commands::status(&file.path()?, json).await,
+            Command::Settle { room, expired, file } => commands::settle(&file.path()?, room, expired).await,
             Command::Unlink { room, abandon_redactions, file } => {
                 commands::unlink(&file.path()?, room, abandon_redactions).await
             }

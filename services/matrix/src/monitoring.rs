@@ -33,9 +33,12 @@ fn gauge(value: u64) -> Gauge {
 
 fn by_kind(owed: &Owed) -> Family<[(&'static str, &'static str); 1], Gauge> {
     let family = Family::<_, Gauge>::default();
-    for (kind, count) in
-        [("redactions", owed.redactions.values().sum()), ("users", owed.users), ("files", owed.files)]
-    {
+    for (kind, count) in [
+        ("redactions", owed.redactions.values().sum()),
+        ("users", owed.users),
+        ("files", owed.files),
+        ("gaps", owed.gaps.len() as u64),
+    ] {
         family.get_or_create(&[("kind", kind)]).set(count as i64);
     }
     family

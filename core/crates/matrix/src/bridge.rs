@@ -212,6 +212,14 @@ impl Bridge {
         owed::expiry::set_redacting(&self.shared, room, redacts)
     }
 
+    /// Settles a room's gap, by redacting or keeping the events of the entries that had expired by then.
+    ///
+    /// # Errors
+    /// If the room has no gap.
+    pub fn settle_gap(&mut self, room: &str, redacts: bool) -> Result<(), Failure> {
+        owed::gaps::settle(&self.shared, room, redacts)
+    }
+
     #[must_use]
     pub fn owed(&self) -> Owed {
         Owed::of(&self.shared)

@@ -78,6 +78,7 @@ codes! {
     DeletionUnreadable = 21021, "deletion_unreadable", false;
     ReactionRepeated = 21022, "reaction_repeated", false;
     FileNotDeleted = 21023, "file_not_deleted", true;
+    NoGap = 21024, "no_gap", false;
     DatabaseBehind = 21025, "database_behind", false;
     HomeserverBehind = 21026, "homeserver_behind", false;
     ServerUnavailable = 21030, "server_unavailable", true;

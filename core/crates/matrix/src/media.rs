@@ -5,6 +5,7 @@
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::task::Poll;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -15,6 +16,7 @@ use crate::failure::{Code, Result, unless_refused};
 use crate::links::Context;
 use crate::matrix::Request;
 use crate::matrix::event::Event;
+use crate::remote::files::{self, State};
 use crate::text;
 
 /// The largest file that crosses. The host has it in memory.
@@ -22,8 +24,14 @@ pub const MEDIA_MAX: u64 = 100 << 20;
 const IMPOSSIBLE_SIZE: u64 = 1 << 52;
 const FILES_MAX: usize = 10;
 /// How often a Matrix file is asked for. Its own server may be down, or may never answer.
-const FETCHES_MAX: u32 = 3;
+pub(crate) const FETCHES_MAX: u32 = 3;
 const UNKNOWN_TYPE: &str = "application/octet-stream";
+
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Measure {
+    size: u64,
+    sha256: String,
+}
 
 /// The attachments that a body describes.
 pub(crate) fn files_of(entry: &Entry) -> Vec<Value> {
@@ -120,26 +128,40 @@ pub(crate) fn file_in(event: &Event) -> Option<Value> {
 }
 
 /// Uploads the file of an event as its sender, and returns what the message's body says of it.
-pub(crate) async fn from_matrix(cx: &Context, event: &Event) -> Result<Option<Value>> {
+/// It is pending while the file's server has not answered.
+pub(crate) async fn from_matrix(cx: &Context, event: &Event) -> Result<Poll<Option<Value>>> {
     let content = event.content();
     let uri = content["url"].as_str().filter(|_| text::is_file(content));
     let fits = number_in(&content["info"]["size"]) <= MEDIA_MAX;
-    let Some(uri) = uri.filter(|_| fits) else { return Ok(None) };
+    let Some(uri) = uri.filter(|_| fits) else { return Ok(Poll::Ready(None)) };
     if !has_store(cx).await? {
-        return Ok(None);
+        return Ok(Poll::Ready(None));
     }
 
     if let Some((_, file)) = cx.link.waiting_file.take().filter(|it| it.0 == event.id) {
-        return Ok(Some(file));
+        return Ok(Poll::Ready(Some(file)));
     }
+
+    let measure = if files::server_in(uri) == cx.names.server {
+        None
+    } else {
+        match files::fetch(cx, event, uri).await {
+            State::Pending => return Ok(Poll::Pending),
+            State::Failed => return Ok(Poll::Ready(None)),
+            State::Fetched(measure) => Some(measure),
+        }
+    };
+
     let failures = cx.link.failed_fetches.take();
-    match copy_from_matrix(cx, event, uri).await {
-        Err(failure) if failure.is(Code::HomeserverUnavailable) && failures + 1 >= FETCHES_MAX => Ok(None),
+    match copy_from_matrix(cx, event, uri, measure).await {
+        Err(failure) if failure.is(Code::HomeserverUnavailable) && failures + 1 >= FETCHES_MAX => {
+            Ok(Poll::Ready(None))
+        }
         Err(failure) if !failure.is_refusal() => {
             cx.link.failed_fetches.set(failures + u32::from(failure.is(Code::HomeserverUnavailable)));
             Err(failure)
         }
-        copied => Ok(copied.unwrap_or_default()),
+        copied => Ok(Poll::Ready(copied.unwrap_or_default())),
     }
 }
 
@@ -158,12 +180,12 @@ async fn has_store(cx: &Context) -> Result<bool> {
     }
 }
 
-async fn copy_from_matrix(cx: &Context, event: &Event, uri: &str) -> Result<Option<Value>> {
-    #[derive(Deserialize)]
-    struct Measure {
-        size: u64,
-        sha256: String,
-    }
+async fn copy_from_matrix(
+    cx: &Context,
+    event: &Event,
+    uri: &str,
+    measure: Option<Measure>,
+) -> Result<Option<Value>> {
     #[derive(Deserialize)]
     struct Header {
         name: String,
@@ -177,7 +199,10 @@ async fn copy_from_matrix(cx: &Context, event: &Event, uri: &str) -> Result<Opti
     }
 
     let (content, uri) = (event.content(), String::from(uri));
-    let Measure { size, sha256 } = cx.request(Request::Measure { uri: uri.clone() }).await?;
+    let Measure { size, sha256 } = match measure {
+        Some(measure) => measure,
+        None => cx.request(Request::Measure { uri: uri.clone() }).await?,
+    };
     let content_type = media_type(&content["info"]["mimetype"]);
     let asked = json!({"size": size, "sha256": sha256, "content_type": content_type});
     let upload = unless_final(cx.command(Some(&event.sender), "upload", asked).await)?;

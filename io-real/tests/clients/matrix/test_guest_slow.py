@@ -17,7 +17,7 @@ LEVELS = "m.room.power_levels"
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory):
+def site(tmp_path_factory, seaweed):
     """Its homeserver federates with `site.remote`."""
     folder = tmp_path_factory.mktemp("guest")
     tls = certificate(folder)
@@ -28,6 +28,7 @@ def site(tmp_path_factory):
             del server.settings[name]
     with Bridged(folder, own) as site, remote.spawn():
         site.remote = remote
+        seaweed.bucket().configure(site["a"])
         site.begin()
         remote.wait()
         yield site
@@ -290,6 +291,25 @@ def test_a_room_of_another_server_is_linked_by_its_id(site):
     publish(site, "far", "from afar")
     admin.find(there, "from afar")
     wait_until("the name is copied", lambda: site.ok("users", users=[admin.id])["users"][0].get("name") == "admin")
+
+
+def test_a_file_on_a_server_that_does_not_answer_holds_up_only_its_sender(site):
+    there, bob = created(site, "late-file")
+    mia = visitor(site, "late-file", there)
+    uri = site.remote.user("uploader").upload(b"late")
+
+    site.remote.process.send_signal(signal.SIGSTOP)
+    try:
+        bob.send(there, {"msgtype": "m.file", "body": "late.txt", "url": uri})
+        bob.say(there, "behind it")
+        mia.say(there, "meanwhile")
+        first = site.find("late-file", "meanwhile")
+    finally:
+        site.remote.process.send_signal(signal.SIGCONT)
+
+    file = site.find("late-file", "late.txt")
+    assert file["body"]["attachments"][0]["size"] == 4
+    assert int(first["seq"]) < int(file["seq"]) < int(site.find("late-file", "behind it")["seq"])
 
 
 def test_a_server_that_does_not_answer_holds_up_only_its_invitations(site):

@@ -10,7 +10,7 @@ from homeservers import Synapse
 from servers import wait_until
 from test_bridge import linked, membership, publish
 from test_guest_slow import await_level, existing, visitor
-from test_removals_slow import adopted, expire, outage, public_name, set_levels
+from test_removals_slow import adopted, expire, outage, owed, public_name, set_levels
 from test_restores_slow import add_member, bot_of
 
 
@@ -103,3 +103,33 @@ def test_a_deleted_user_without_messages_loses_their_name(site):
     with lost_database(site):
         site.ok("user_delete", user="eve")
     wait_until("the name is gone", lambda: public_name(site, ghost) == "")
+
+
+@pytest.mark.parametrize("action", ["redact", "keep"])
+def test_an_erasure_that_has_expired_unread_stays_due_until_it_is_settled(site, action):
+    room = f"gap-{action}"
+    there, admin = adopted(site, room)
+    admin.say(there, "their own")
+    site.find(room, "their own")
+    seq = publish(site, room, "secret")
+    admin.find(there, "secret")
+    with outage(site):
+        erasure = int(site.ok("erase", room=room, seq=seq)["seq"])
+        site.ctl("--yes", "retention", "set", "--room", room, "--messages", "10")
+        wait_until(
+            "the erasure has expired",
+            lambda: publish(site, room, "filler") and int(site.ok("history", room=room)["first"]) > erasure,
+        )
+        publish(site, room, "recent")
+    admin.find(there, "recent")
+
+    with lost_database(site):
+        publish(site, room, "rebuilt")
+    admin.find(there, "rebuilt")
+    assert f"settle {room}" in site.bridge.run("status") and site.bridge.metric("matrix_owed") >= 1
+    assert "secret" in admin.texts(there)
+
+    site.bridge.run("settle", room, "--expired", action)
+    wait_until("it is settled", lambda: room not in owed(site)["gaps"])
+    assert ("secret" in admin.texts(there)) == (action == "keep")
+    assert {"their own", "recent"} <= set(admin.texts(there))

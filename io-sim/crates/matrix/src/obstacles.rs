@@ -99,6 +99,22 @@ impl Scenario {
         }
     }
 
+    /// A link with a gap ends only after the operator has settled that.
+    pub(crate) fn settle_ending_links(&mut self) {
+        let Some(bridge) = self.host.bridge.as_mut().filter(|_| self.ledger.has_retention) else { return };
+        let gaps = bridge.owed().gaps;
+        if gaps.is_empty() {
+            return;
+        }
+
+        let links = bridge.links(self.ledger.now);
+        if let Some(link) = links.iter().find(|it| it.state == "unlinking" && gaps.contains(&it.room)) {
+            bridge.settle_gap(&link.room, false).expect("it has a gap");
+            self.host.commit();
+            self.homeserver.forget_limits();
+        }
+    }
+
     pub(crate) fn maybe_delete_user(&mut self) {
         if self.ledger.chance(if self.ledger.has_retention { 60 } else { 5 }) {
             self.ledger.obstacles.deletes_user = true;

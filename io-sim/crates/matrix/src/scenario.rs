@@ -173,6 +173,7 @@ impl Scenario {
             self.matrix_rooms[room].extend(result.ok().map(|it| it.matrix_room).filter(is_new));
         }
         self.end_replaced_links();
+        self.settle_ending_links();
 
         for room in [TEAM, LOBBY] {
             let to = (room == LOBBY && self.adopts).then(|| self.matrix_room(room));

@@ -2,6 +2,7 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::task::Poll;
 
 use serde_json::{Value, json};
 use tigerchat_protocol::errors::ErrorCode;
@@ -51,7 +52,10 @@ pub(super) async fn message(cx: &Context, event: &Event) -> Result {
     };
     let Some(body) = body(cx, event.content()).await else { return Ok(()) };
     let mut members = json!({"body": body});
-    let file = media::from_matrix(cx, event).await?;
+    let Poll::Ready(file) = media::from_matrix(cx, event).await? else {
+        pacing::delay(cx, event, cx.timing.pause_max / 5);
+        return Ok(());
+    };
     if let Some(file) = &file {
         members["attachments"] = json!([file["id"]]);
         members["body"] = text::with_files(event.content(), json!([file]), cx.logged_in().await.body_max);

@@ -23,6 +23,7 @@ use crate::outbound::{mentions, sending};
 use crate::output::{Direction, Report};
 use crate::owed::{accounts, redactions};
 use crate::recovery::anchors;
+use crate::remote::files;
 use crate::scheduler::NEVER;
 use crate::text::POLL_EVENTS;
 
@@ -158,6 +159,11 @@ async fn carry(cx: &Context, event: &Event) -> Result {
         }
         _ => {}
     }
-    commands::finish(cx, event);
+
+    // An attempt from before a restart may still be committed, so a waiting message keeps its intent.
+    if !pacing::is_waiting(cx, event) {
+        commands::finish(cx, event);
+        files::forget(cx, &event.id);
+    }
     Ok(())
 }

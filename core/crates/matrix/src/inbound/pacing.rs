@@ -1,4 +1,5 @@
-//! Messages that were written slowly enough for slow mode, but arrive faster. Each sender's wait in a queue of their own.
+//! Messages that were written slowly enough for slow mode, but arrive faster, and those whose file is late.
+//! Each sender's wait in a queue of their own.
 //!
 //! Invariant: a sender's messages keep their order, and an edit or a reaction follows its message.
 
@@ -14,6 +15,7 @@ use crate::failure::{Failure, Result};
 use crate::keys::digest;
 use crate::links::{Context, Link};
 use crate::matrix::event::Event;
+use crate::remote::files;
 use crate::scheduler::NEVER;
 use crate::shared::Shared;
 use crate::store::{Table, number_of, ordered};
@@ -79,10 +81,20 @@ pub(super) async fn postpone(cx: &Context, event: &Event, refusal: &Failure) -> 
         return Ok(false);
     }
 
-    append(cx, &event.sender, event);
+    super::commands::finish(cx, event);
     // Slow mode may be turned off sooner.
-    pauses(cx).put(&event.sender, &(cx.unix() + refusal.retry_after_ms.clamp(1, cx.timing.scan)));
+    delay(cx, event, refusal.retry_after_ms.min(cx.timing.scan));
     Ok(true)
+}
+
+/// Has a message tried again after this many milliseconds.
+pub(super) fn delay(cx: &Context, event: &Event, pause: u64) {
+    append(cx, &event.sender, event);
+    pauses(cx).put(&event.sender, &(cx.unix() + pause.max(1)));
+}
+
+pub(super) fn is_waiting(cx: &Context, event: &Event) -> bool {
+    places(cx).get(&event.id).is_some()
 }
 
 /// Carries the events whose pause is over. Returns when the next pause ends.
@@ -99,8 +111,9 @@ pub(super) async fn release(cx: &Context) -> Result<u64> {
 
 async fn release_queue(cx: &Context, sender: &str, until: u64) -> Result {
     while let Some((key, waiting)) = queue(cx, sender).first() {
-        if let Some(event) = cx.event(&waiting.room, &waiting.event).await? {
-            super::carry(cx, &event).await?;
+        let event = cx.event(&waiting.room, &waiting.event).await?;
+        if let Some(event) = &event {
+            super::carry(cx, event).await?;
         }
         if pauses(cx).get(sender) != Some(until) {
             return Ok(());
@@ -108,6 +121,10 @@ async fn release_queue(cx: &Context, sender: &str, until: u64) -> Result {
 
         queue(cx, sender).delete(&key);
         places(cx).delete(&waiting.event);
+        files::forget(cx, &waiting.event);
+        if let Some(event) = &event {
+            super::commands::finish(cx, event);
+        }
         cx.table("counts").put(PACED, &(length(cx, &cx.link) - 1));
     }
     pauses(cx).delete(sender);

@@ -19,8 +19,10 @@ use crate::failure::{Failure, Result};
 use crate::inbound::{late_redactions, pacing, queue};
 use crate::outbound::mentions::Readers;
 use crate::output::{Direction, LinkStatus, Output, Report};
+use crate::owed::gaps::Gap;
 use crate::owed::{self, redactions};
 use crate::recovery::{self, Recovery, Survey};
+use crate::remote::files::Fetch;
 use crate::remote::invitations::Awaited;
 use crate::scheduler::Task;
 use crate::shared::{Port, Shared};
@@ -56,6 +58,8 @@ pub(crate) struct Record {
     pub(crate) since_event: u64,
     #[serde(default)]
     pub(crate) recovery: Recovery,
+    #[serde(default, skip_serializing_if = "Gap::is_empty")]
+    pub(crate) gap: Gap,
 
     /// The next entry for Matrix, the chain value before it, and the cluster id under which both hold.
     pub(crate) next: u64,
@@ -132,6 +136,8 @@ pub(crate) struct Link {
     pub(crate) copied: RefCell<Option<(serde_json::Value, Option<String>)>>,
     /// How often the download of the Matrix file in flight has failed.
     pub(crate) failed_fetches: Cell<u32>,
+    /// By event, the downloads from other servers.
+    pub(crate) fetches: RefCell<BTreeMap<String, Fetch>>,
     /// An entry that the room is known to have.
     pub(crate) head: Cell<u64>,
     pub(crate) invitations: RefCell<Awaited>,

@@ -17,7 +17,7 @@ use crate::matrix::state::{RoomState, TOMBSTONE_EVENT};
 use crate::matrix::{Change, Request};
 use crate::outbound::{erasures, levels, notice_body, origins, sending};
 use crate::output::Report;
-use crate::owed::{expiry, redactions};
+use crate::owed::{expiry, gaps, redactions};
 use crate::recovery::{registry, unplaced};
 use crate::remote::invitations;
 use crate::shared::Shared;
@@ -33,6 +33,11 @@ pub(crate) fn begin(shared: &Shared, link: &Link, is_deleted: bool) {
 pub(crate) async fn step(cx: &Context) -> Result<Next> {
     let ending = cx.record().ending;
     let next = match ending {
+        Some(Ending::Unlinked) if is_announced(cx) && gaps::holds_link(cx) => {
+            redactions::retry(cx).await?;
+            gaps::redact_page(cx).await?;
+            return Ok(Next::Wait(redactions::retry_at(cx)));
+        }
         Some(Ending::Unlinked) => {
             if !is_announced(cx) && cx.logged_in().await.cluster == cx.record().cluster {
                 match finish_room(cx).await {
@@ -42,6 +47,10 @@ pub(crate) async fn step(cx: &Context) -> Result<Next> {
                 }
             }
             announce(cx, "has been unlinked").await?;
+            if gaps::holds_link(cx) {
+                return Ok(Next::Continue);
+            }
+
             // Nothing could remove a user from a private room afterwards.
             let is_private = cx.record().is_private;
             leave(cx, is_private).await?;
@@ -72,6 +81,7 @@ async fn finish_room(cx: &Context) -> Result<Next> {
     let next = cx.record().next;
     let page = match cx.entries_from(next).await {
         Err(failure) if failure.kind() == Some(ErrorCode::PositionGone) => {
+            gaps::note(cx, failure.seq);
             cx.entries_from(failure.seq).await?
         }
         page => page?,

@@ -25,7 +25,7 @@ use crate::failure::{Result, unless_refused};
 use crate::inbound::commands;
 use crate::links::{Context, Next, remove};
 use crate::output::Report;
-use crate::owed::{blocked, expiry, redactions, users};
+use crate::owed::{blocked, expiry, gaps, redactions, users};
 use crate::recovery;
 
 /// For how long the entries of a page are used, in milliseconds. They may have been erased since.
@@ -51,6 +51,7 @@ pub(crate) async fn step(cx: &Context) -> Result<Next> {
 async fn advance_or_erase(cx: &Context) -> Result<Next> {
     redactions::retry(cx).await?;
     expiry::erase_users(cx).await?;
+    gaps::redact_page(cx).await?;
 
     let result = advance(cx).await;
     match &result {

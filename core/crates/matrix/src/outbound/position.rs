@@ -9,8 +9,10 @@ use crate::failure::{Code, Result};
 use crate::inbound::{commands, refusals};
 use crate::links::Context;
 use crate::output::Report;
+use crate::owed::gaps;
 
 pub(super) fn skip_gap(cx: &Context, first: u64) {
+    gaps::note(cx, first);
     cx.update(|it| (it.next, it.chain, it.sending, it.has_missed) = (first, String::new(), None, true));
     cx.link.compare_at.set(0);
     if first <= cx.record().recovery.last_sent + 1 {
@@ -53,6 +55,7 @@ pub(crate) async fn verify(cx: &Context) -> Result {
     }
     let last_kept = cx.last_mapping().map_or(0, |it| it.0);
     cx.update(|it| it.recovery.last_sent = it.recovery.last_sent.min(last_kept));
+    cx.update(|it| it.gap.limit(newest.first));
     commands::search_from_start(cx);
     refusals::note_fork(cx);
     cx.update(|it| (it.cluster, it.has_missed) = (cluster, true));

@@ -2,7 +2,7 @@
 
 use tigerchat_protocol::errors::ErrorCode;
 
-use super::expiry;
+use super::{expiry, gaps};
 use crate::chat::{ERASURE, number_in};
 use crate::failure::{Code, Failure, Result, unless_refused};
 use crate::links::Context;
@@ -32,6 +32,7 @@ async fn carry_erasures(cx: &Context) -> Result {
         let from = cx.link.owed.borrow().next_ahead.max(cx.record().next);
         let page = match cx.entries_from(from).await {
             Err(failure) if failure.kind() == Some(ErrorCode::PositionGone) => {
+                gaps::note(cx, failure.seq);
                 cx.link.owed.borrow_mut().next_ahead = failure.seq;
                 continue;
             }

@@ -56,12 +56,7 @@ pub(crate) async fn advance(cx: &Context, first: u64) -> Result<bool> {
     expired.retain(|it| it.0 < end);
     for (seq, mapping) in &expired {
         if cx.record().redacts_expired && cx.owns(mapping) {
-            for child in cx.children(*seq, 0) {
-                if cx.mapping(child).is_some_and(|it| cx.owns(&it)) {
-                    erasures::redact(cx, child).await?;
-                }
-            }
-            erasures::redact(cx, *seq).await?;
+            redact(cx, *seq).await?;
             cx.drop_mapping(*seq, mapping);
         } else if let Some(author) = cx.author_of(mapping) {
             users::note(cx, &author);
@@ -76,6 +71,16 @@ pub(crate) async fn advance(cx: &Context, first: u64) -> Result<bool> {
         counts.put(POSITION, &end);
     }
     Ok(is_done)
+}
+
+/// Redacts an expired entry with its edits and reactions, except those of an existing Matrix room's own users.
+pub(super) async fn redact(cx: &Context, seq: u64) -> Result {
+    for child in cx.children(seq, 0) {
+        if cx.mapping(child).is_some_and(|it| cx.owns(&it)) {
+            erasures::redact(cx, child).await?;
+        }
+    }
+    erasures::redact(cx, seq).await
 }
 
 pub(super) fn order_erasure(shared: &Shared, link: &Link, user: &str) {

@@ -6,10 +6,11 @@ pub(crate) mod accounts;
 pub(crate) mod blocked;
 pub(crate) mod expiry;
 pub(crate) mod files;
+pub(crate) mod gaps;
 pub(crate) mod redactions;
 pub(crate) mod users;
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,8 @@ pub struct Owed {
     pub users: u64,
     /// The files of erased messages that are still on the homeserver.
     pub files: u64,
+    /// The rooms in which erasures may have expired unread.
+    pub gaps: BTreeSet<String>,
     /// Why a user or a file is still due.
     pub error: Option<Failure>,
 }
@@ -41,11 +44,13 @@ impl Owed {
             }
         }
 
+        let links = shared.links.borrow();
         let unfinished = &shared.deletions.borrow().unfinished;
         Self {
             redactions: by_room,
             users: unfinished.len() as u64,
             files: files::count(shared),
+            gaps: links.values().filter(|it| it.record().gap.is_due()).map(|it| it.room.clone()).collect(),
             error: unfinished.values().flatten().next().cloned(),
         }
     }
@@ -61,6 +66,8 @@ pub(crate) struct Progress {
     last_refusal: Option<Failure>,
     /// The next entry that a blocked link searches for erasures.
     next_ahead: u64,
+    /// The next entry to redact for a settled gap.
+    next_in_gap: u64,
     /// The Matrix room blocks the link.
     pub(crate) is_stopped: bool,
 }

@@ -145,8 +145,11 @@ pub(crate) fn failure(shared: &Shared, link: &Link) -> Option<Failure> {
 /// Fails while an ending link must stay in its Matrix rooms.
 pub(crate) async fn settle(cx: &Context) -> Result {
     retry(cx).await?;
-    let is_abandoned = cx.table::<bool>("flags").get(ABANDONED).is_some();
-    failure(cx, &cx.link).filter(|_| !is_abandoned).map_or(Ok(()), Err)
+    failure(cx, &cx.link).filter(|_| !is_abandoned(cx)).map_or(Ok(()), Err)
+}
+
+pub(super) fn is_abandoned(cx: &Context) -> bool {
+    cx.table::<bool>("flags").get(ABANDONED).is_some()
 }
 
 pub(crate) fn abandon(shared: &Shared, room: &str) {

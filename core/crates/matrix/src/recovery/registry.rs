@@ -17,6 +17,7 @@ use crate::links::create::links_made;
 use crate::links::{self, Context, Ending, Link, Record, ReplacedRoom};
 use crate::matrix::Request;
 use crate::output::Direction;
+use crate::owed::gaps::Gap;
 use crate::owed::redactions;
 use crate::scheduler::{NEVER, Task};
 use crate::shared::{Port, Shared};
@@ -34,6 +35,8 @@ struct Listing {
     admin: Option<String>,
     #[serde(default)]
     redacts_expired: bool,
+    #[serde(default, skip_serializing_if = "Gap::is_empty")]
+    gap: Gap,
     matrix_rooms: Vec<String>,
     tag: String,
     after_entry: u64,
@@ -53,6 +56,7 @@ impl Listing {
             address: record.address.clone(),
             admin: record.admin.clone(),
             redacts_expired: record.redacts_expired,
+            gap: record.gap,
             matrix_rooms: record.matrix_rooms.clone(),
             tag: record.tag.clone(),
             after_entry: record.after_entry,
@@ -72,6 +76,7 @@ impl Listing {
             address: self.address,
             admin: self.admin,
             redacts_expired: self.redacts_expired,
+            gap: self.gap,
             matrix_rooms: self.matrix_rooms,
             tag: self.tag,
             after_entry: self.after_entry,
@@ -332,6 +337,7 @@ fn catch_up(shared: &Shared, mut record: Record, listing: Option<&Listing>) -> R
     record.recovery.is_database_behind = true;
     record.ending = listing.ending.or(record.ending);
     record.redacts_expired = listing.redacts_expired;
+    record.gap = listing.gap;
     record.admin.clone_from(&listing.admin);
 
     for rooms in listing.matrix_rooms.windows(2).skip(record.matrix_rooms.len() - 1) {

@@ -54,6 +54,10 @@ pub(super) fn note(cx: &Context, survey: &Survey, event: &Event) {
     users::note(cx, &event.sender);
 }
 
+pub(crate) fn has_any(cx: &Context) -> bool {
+    cx.table::<Unplaced>(UNPLACED).first().is_some()
+}
+
 pub(crate) async fn redact_of_user(cx: &Context, user: &str) -> Result {
     redact(cx, of_user(cx, user)).await
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a server has at most one worker, and servers that have failed have at most half of the workers.
 
+pub(crate) mod files;
 pub(crate) mod invitations;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,7 @@ pub(crate) enum Job {
     Invite { link: u64, user: String },
     Decline { room: String, ghost: String },
     CopyName { user: String },
+    Fetch { link: u64, event: String },
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,15 +140,17 @@ async fn run(port: &Port, Assignment { server, key, row }: Assignment) {
     let failures = servers.outages.remove(&server).map_or(0, |it| it.failures);
     let has_failed = result.is_err_and(|it| it.temporary);
 
-    // An invitation stays for as long as its user is a member.
-    let is_given_up = failures >= DOUBLINGS_MAX && !matches!(row.job, Job::Invite { .. });
+    // An invitation stays for as long as its user is a member. A download counts its own attempts.
+    let is_given_up = failures >= DOUBLINGS_MAX && !matches!(row.job, Job::Invite { .. } | Job::Fetch { .. });
+    let pause_max =
+        if matches!(row.job, Job::Fetch { .. }) { port.timing.pause_max } else { port.timing.compare };
     let jobs = jobs_of(port, &server);
     if (!has_failed || is_given_up) && jobs.get(&key) == Some(row) {
         jobs.delete(&key);
     }
 
     if has_failed && jobs.first().is_some() {
-        let pause = ((port.timing.pause_max / 10) << failures).min(port.timing.compare);
+        let pause = ((port.timing.pause_max / 10) << failures).min(pause_max);
         let failures = (failures + 1).min(DOUBLINGS_MAX);
         servers.outages.insert(server, Outage { failures, retry_at: port.now() + pause, last: key });
         wake_workers(port);
@@ -158,5 +162,6 @@ async fn execute(port: &Port, job: &Job) -> Result {
         Job::Invite { link, user } => invitations::send(port, *link, user).await,
         Job::Decline { room, ghost } => invitations::decline(port, room, ghost).await,
         Job::CopyName { user } => set_name(port, user).await,
+        Job::Fetch { link, event } => files::download(port, *link, event).await,
     }
 }

@@ -30,9 +30,11 @@ impl Scenario {
     pub(super) fn post(&mut self, room: usize, user: &str, parent: Option<&Event>, is_late: bool) {
         let mut content = text(&self.draft(room, user, false));
         if self.ledger.chance(10) {
+            // Each timeout makes the run longer.
+            let failing = if self.ledger.chance(25) { "silent" } else { "broken" };
             let uri = self
                 .ledger
-                .pick(&["a", "a", "a", "a", "gone", "silent"])
+                .pick(&["a", "a", "a", "a", "gone", failing])
                 .map(|it| format!("mxc://example.net/{it}"));
             (content["msgtype"], content["filename"], content["url"]) =
                 ("m.image".into(), "a.png".into(), uri.into());

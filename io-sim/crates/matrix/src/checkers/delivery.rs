@@ -107,7 +107,14 @@ fn check_order(end: &End<'_>, room: usize) -> Verdict {
 
         // Slow mode keeps only the order of each sender's messages.
         let is_paced = draft.is_from_matrix && room == TEAM && end.run.ledger.obstacles.had_slow_mode;
-        let before = last.insert((draft.is_from_matrix, is_paced.then_some(&draft.author)), seq).unwrap_or(0);
+        let of_sender = last.insert((draft.is_from_matrix, Some(&draft.author)), seq).unwrap_or(0);
+        let of_room = last.entry((draft.is_from_matrix, None)).or_insert(0);
+        let before =
+            if is_paced || (draft.is_from_matrix && of_sender > *of_room) { of_sender } else { *of_room };
+        if !end.may_wait_for_file(at) {
+            *of_room = seq;
+        }
+
         let verdict = require(NAME, before <= seq, || {
             format!("entry {seq} follows entry {before} in Matrix: {event:?}")
         });

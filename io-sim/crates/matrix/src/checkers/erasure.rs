@@ -7,6 +7,7 @@ use super::orders::is_of_deleted_user;
 use super::{End, Verdict, require};
 use crate::homeserver::rooms::{Event, REDACTION};
 use crate::host::names;
+use crate::ledger::ROOMS;
 use crate::obstacles::DELETED_USER;
 use crate::scenario::LinkState;
 
@@ -64,13 +65,17 @@ pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
 pub(super) fn check_expired(end: &End<'_>) -> Verdict<u64> {
     let ledger = &end.run.ledger;
     let is_user_deleted = ledger.obstacles.deleted_after == Some(ledger.writes.forks());
+    let gaps = end.run.host.bridge.as_ref().map(|it| it.owed().gaps).unwrap_or_default();
     let mut required = 0;
 
     for (at, (draft, copies)) in ledger.drafts.iter().zip(&end.copies).enumerate() {
         let Some((_, entry, None)) = copies.entries.first() else { continue };
-        // An erasure that is still in the log cannot have expired unread.
-        let is_erased =
-            end.run.audits[draft.room].entries.values().any(|it| it["body"]["erased"] == entry["seq"]);
+        // An erasure that has expired may be missed only while the bridge shows a gap.
+        let log =
+            if gaps.contains(ROOMS[draft.room]) { None } else { Some(&end.run.backend.logs[draft.room]) };
+        let mut entries =
+            end.run.audits[draft.room].entries.values().chain(log.into_iter().flat_map(|it| it.values()));
+        let is_erased = entries.any(|it| it["body"]["erased"] == entry["seq"]);
         let is_deleted = is_user_deleted && copies.events.iter().any(|it| is_of_deleted_user(it));
 
         if (is_erased || is_deleted) && !copies.events.is_empty() {

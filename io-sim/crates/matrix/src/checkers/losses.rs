@@ -73,6 +73,14 @@ impl End<'_> {
         loss.or_else(|| self.gap(at)).or_else(|| self.lost_event(at)).or_else(|| self.expiry_at_rebuild(at))
     }
 
+    /// Whether a Matrix user's draft has a file of another server, or follows their own. Other senders may overtake it.
+    pub(super) fn may_wait_for_file(&self, at: usize) -> bool {
+        let drafts = &self.run.ledger.drafts;
+        let events = self.run.homeserver.rooms.events.iter().chain(&self.run.homeserver.lost);
+        let files = events.filter(|it| it.sender == drafts[at].author && it.content["url"].is_string());
+        files.filter_map(draft_of_event).any(|it| it <= at && drafts[it].room == drafts[at].room)
+    }
+
     /// Whether the same link has carried a later draft in the same direction.
     fn is_overtaken(&self, at: usize) -> bool {
         let drafts = &self.run.ledger.drafts;
@@ -82,9 +90,13 @@ impl End<'_> {
         let has_crossed =
             |at: usize| !self.copies[at].entries.is_empty() && !self.copies[at].events.is_empty();
 
+        let may_wait = self.may_wait_for_file(at);
+        let must_follow =
+            |it: usize| is_in_order(it) && (!may_wait || drafts[it].author == drafts[at].author);
+
         let mut later =
             (at + 1..drafts.len()).filter(|it| way(*it) == way(at) && self.seq_of(*it) > self.seq_of(at));
-        !drafts[at].is_link_pending && is_in_order(at) && later.any(|it| is_in_order(it) && has_crossed(it))
+        !drafts[at].is_link_pending && is_in_order(at) && later.any(|it| must_follow(it) && has_crossed(it))
     }
 
     fn loss_in_fork(&self, at: usize) -> Option<&'static str> {

@@ -61,7 +61,7 @@ impl Homeserver {
                 Ok(json!({"content_uri": format!("mxc://example.org/{name}")}))
             }
             Request::Measure { uri } if uri.ends_with("gone") => Err(NOT_FOUND),
-            Request::Measure { uri } if uri.ends_with("silent") => Err((502, "M_UNKNOWN")),
+            Request::Measure { uri } if uri.ends_with("broken") => Err((502, "M_UNKNOWN")),
             Request::Measure { .. } => Ok(json!({"size": 3, "sha256": "0".repeat(64)})),
             Request::CopyToStore { .. } => Ok(json!({})),
             Request::State { room }

@@ -65,6 +65,7 @@ fn no_answer() -> Response {
 
 fn needs_silent_server(request: &Request) -> bool {
     matches!(request, Request::Profile { user } | Request::Member { user, change: Change::Invite, .. } if user == UNREACHABLE)
+        || matches!(request, Request::Measure { uri } if uri.ends_with("silent"))
 }
 
 impl Homeserver {
