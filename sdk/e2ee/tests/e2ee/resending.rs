@@ -78,6 +78,52 @@ fn the_newest_messages_are_supplied_where_answers_count_toward_retention() {
     assert_eq!(bed.read(BOB, ROOM), bed.read(ADA, ROOM));
 }
 
+const AUTHORS: usize = 10;
+
+/// bob is stopped, and has missed four messages of each author. Returns the authors' devices.
+fn miss_many_authors(bed: &mut Bed<impl Suite>) -> Vec<usize> {
+    let mut authors = Vec::new();
+    for user in (0..AUTHORS).map(|it| format!("user{it}")) {
+        authors.push(bed.add(&user));
+        bed.backend("member_set", json!({"room": ROOM, "user": user, "role": "member"}));
+    }
+    bed.run(ADA, Command::Send(Draft { room: ROOM.into(), ..Draft::default() })).unwrap();
+    bed.stop(ADA);
+    lose_keys(bed, BOB);
+    for author in authors.repeat(4) {
+        bed.send(author, ROOM, "hello");
+    }
+    authors
+}
+
+#[test]
+fn many_authors_send_two_answers_in_a_room_at_its_limit_by_number() {
+    for online in [AUTHORS, 1] {
+        let mut bed = team(ModelCrypto::new(1));
+        let authors = miss_many_authors(&mut bed);
+        authors[online..].iter().for_each(|it| bed.stop(*it));
+        bed.room(ROOM).retain_entries = Some(40);
+
+        bed.start(BOB);
+        authors[online..].iter().for_each(|it| bed.start(*it));
+        assert_eq!(handshakes(&bed, ANSWER).len(), 2, "{online} online");
+        assert!(bed.read(BOB, ROOM).len() >= 30);
+        assert_eq!(bed.read(BOB, ROOM), bed.read(authors[0], ROOM));
+    }
+}
+
+#[test]
+fn each_author_answers_in_a_room_whose_entries_expire_by_age() {
+    let mut bed = team(ModelCrypto::new(1));
+    miss_many_authors(&mut bed);
+    bed.room(ROOM).first = 2;
+    bed.pass(DAY / 12);
+
+    bed.start(BOB);
+    assert!(handshakes(&bed, ANSWER).len() >= AUTHORS);
+    assert_eq!(bed.apps[BOB].store.texts[ROOM].values().filter(|it| it.approved).count(), 4 * AUTHORS);
+}
+
 #[test]
 fn a_device_that_a_restore_has_lost_reads_what_was_sent_before_its_return() {
     let mut bed = team(ModelCrypto::new(1));

@@ -242,6 +242,25 @@ fn a_text_of_a_rejected_identity_is_not_forwarded() {
 }
 
 #[test]
+fn an_impostors_answer_does_not_silence_a_forwarder() {
+    let mut bed = trio(ModelCrypto::new(1));
+    bed.send(ADA, ROOM, "first");
+    lose_keys(&mut bed, BOB);
+    let seq = bed.send(ADA, ROOM, "true");
+    let impostor = add_impostor(&mut bed);
+    bed.start(CY);
+    bed.send(impostor, ROOM, "forged");
+    for app in [ADA, CY, impostor] {
+        bed.stop(app);
+    }
+
+    bed.start(BOB);
+    Signer::of(&bed, impostor).lie(&mut bed, seq, false);
+    bed.start(CY);
+    assert_eq!(bed.text(BOB, ROOM, seq).unwrap().forwarded_by.as_deref(), Some("cy"));
+}
+
+#[test]
 fn a_server_cannot_move_a_supplied_text_to_another_parent() {
     let mut bed = trio(ModelCrypto::new(1));
     let seq = open_ask(&mut bed);

@@ -29,6 +29,8 @@ pub struct Room {
     pub first: u64,
     pub members: BTreeMap<String, Member>,
     retain_bytes: u64,
+    /// An operator's limit by number.
+    pub retain_entries: Option<u64>,
     /// Handshakes count toward `retain_bytes`, as in shard release 3.
     pub counts_handshakes: bool,
     /// The sequence of each entry, by its key followed by its author.
@@ -133,6 +135,9 @@ impl Room {
     }
 
     fn retain(&mut self) {
+        if let Some(limit) = self.retain_entries {
+            self.first = self.first.max(self.head().saturating_sub(limit) + 1);
+        }
         if self.retain_bytes == 0 {
             return;
         }

@@ -4,6 +4,7 @@
 
 mod asking;
 mod audiences;
+mod fullness;
 mod receiving;
 mod supplying;
 

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::asking::ASKS_MAX;
 use super::audiences::is_own;
+use super::fullness::Fullness;
 use super::{Excerpt, Job, PAUSE, Task, is_sibling};
 use crate::answers::{Answer, Ask, COPIES_MAX, WINDOW, encrypt_copies, encrypt_text};
 use crate::api::{Text, Write};
@@ -20,7 +21,7 @@ use crate::identity::Credential;
 use crate::json::Members as _;
 use crate::room::Room;
 use crate::spans::{Span, Spans};
-use crate::storage::{Records, Table};
+use crate::storage::{Records, Stored, Table};
 use crate::trust::Trust;
 use crate::{DAY, SECOND};
 
@@ -30,11 +31,13 @@ const REQUESTS_MAX: usize = 4 * ASKS_MAX;
 const ANSWERS_MAX: u32 = 200;
 /// An answer takes at most this part of a room's `retain_bytes`, because shard release 3 counts it toward that limit.
 const RETENTION_SHARE: u64 = 8;
+/// Even in a full room, the authors answer an ask for this many entries.
+const SMALL_ASK: usize = 8;
 /// The time between the turns of two roles. It is longer than the pause between a device's answers.
 const TURN: u64 = 2 * SECOND;
 const SPREAD_PER_READER: u64 = SECOND / 4;
 
-/// The capacity in which a device answers. The earlier roles preserve the author's identity, so they go first.
+/// The capacity in which a device answers. The earlier roles preserve the author's identity, so they go first unless the request is frugal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     /// It has the asker's identity.
@@ -53,6 +56,8 @@ struct Request {
     /// What is left for it as a sibling or an author.
     to_vouch: Spans,
     to_forward: Spans,
+    #[serde(default)]
+    is_large: bool,
 }
 
 impl Request {
@@ -60,10 +65,15 @@ impl Request {
         Credential::parse(&self.asker).map_or("", |it| it.user)
     }
 
-    fn role(&self, cx: &Context<impl Crypto>) -> Role {
+    /// Whether one device forwards all that it can, because an answer from each author would expire too many entries.
+    fn is_frugal(&self, fullness: Fullness) -> bool {
+        self.is_large && fullness.is_full
+    }
+
+    fn role(&self, cx: &Context<impl Crypto>, fullness: Fullness) -> Role {
         if Credential::parse(&self.asker).is_some_and(|it| is_sibling(cx, it)) {
             Role::Sibling
-        } else if self.to_vouch.is_empty() {
+        } else if self.to_vouch.is_empty() || (self.is_frugal(fullness) && !self.to_forward.is_empty()) {
             Role::Forwarder
         } else {
             Role::Author
@@ -113,6 +123,7 @@ pub(super) struct Supplying {
     requests: Table<Request>,
     /// By the digest of the user.
     budgets: Table<Budget>,
+    fullness: Stored<Fullness>,
     turns: BTreeMap<String, Turn>,
     resume_at: u64,
     /// It has texts to supply, and waits for a comparison of the group with the members' devices.
@@ -126,6 +137,7 @@ impl Supplying {
         Self {
             requests: Table::load(records, format!("{prefix}request/")),
             budgets: Table::load(records, format!("{prefix}budget/")),
+            fullness: Stored::load(records, format!("{prefix}fullness")),
             turns: BTreeMap::new(),
             resume_at: 0,
             needs_comparison: false,
@@ -136,6 +148,7 @@ impl Supplying {
     pub(super) fn save(&mut self, writes: &mut Vec<Write>) {
         self.requests.save(writes);
         self.budgets.save(writes);
+        self.fullness.save(writes);
     }
 
     pub(super) fn pause_until(&mut self, time: u64) {
@@ -204,8 +217,20 @@ impl<C: Crypto> Room<C> {
             return;
         }
 
-        let request =
-            Request { asker, key: ask.key, seq: self.state.seq, to_vouch: seqs.clone(), to_forward: seqs };
+        let is_large = seqs.numbers().nth(SMALL_ASK).is_some();
+        if is_large {
+            // A subscription does not show that the room has become full, so it is described before the first answer.
+            supplying.bytes_max = None;
+        }
+
+        let request = Request {
+            asker,
+            key: ask.key,
+            seq: self.state.seq,
+            to_vouch: seqs.clone(),
+            to_forward: seqs,
+            is_large,
+        };
         let of_user = || supplying.requests.iter().filter(|(_, it)| it.user() == request.user());
         if of_user().count() >= REQUESTS_MAX {
             let oldest = of_user().min_by_key(|(_, it)| it.seq).expect("there are some").0.clone();
@@ -214,7 +239,7 @@ impl<C: Crypto> Room<C> {
         supplying.requests.insert(name, request);
     }
 
-    /// A forwarder's answer does not silence the author, whose answer replaces a false text.
+    /// Unless the request is frugal, a forwarder's answer does not silence the author, whose answer replaces a false text.
     pub(super) fn on_answer_to_other(
         &mut self,
         cx: &Context<C>,
@@ -226,16 +251,20 @@ impl<C: Crypto> Room<C> {
         let names = Vec::from_iter(requests.map(|(name, _)| name.clone()));
         let Some(bytes) = names.first().and_then(|_| self.signer_of(cx, entry, data)) else { return };
         let Some(signer) = Credential::parse(&bytes).filter(|it| self.is_reader(cx, *it)) else { return };
+        if !cx.is_approved(signer.user, &hex(signer.identity)) {
+            return;
+        }
 
         let supplying = &mut self.resending.supplying;
         for name in names {
             let request = &supplying.requests[&name];
             let is_by_asker =
                 Credential::parse(&request.asker).is_some_and(|it| it.identity == signer.identity);
-            let vouches = is_by_asker || (answer.is_by_author && is_sibling(cx, signer));
+            let role = request.role(cx, *supplying.fullness);
+            let suffices = role != Role::Sibling && request.is_frugal(*supplying.fullness);
+            let vouches = suffices || is_by_asker || (answer.is_by_author && is_sibling(cx, signer));
 
             // Another device is doing the same work, and will probably continue.
-            let role = request.role(cx);
             let is_rival = (vouches || role == Role::Forwarder) && bytes != cx.keys.credential;
             if is_rival && !answer.seqs.within(request.left(role)).is_empty() {
                 supplying.turns.remove(&name);
@@ -252,6 +281,19 @@ impl<C: Crypto> Room<C> {
     pub(in crate::room) fn note_retention(&mut self, retain_bytes: u64) {
         let share = usize::try_from(retain_bytes / RETENTION_SHARE).ok().filter(|it| *it > 0);
         self.resending.supplying.bytes_max = Some(share.unwrap_or(PART_BYTES));
+    }
+
+    /// Takes a description or a page, before its expiry is applied.
+    pub(in crate::room) fn note_length(&mut self, reply: &Value) {
+        let supplying = &mut self.resending.supplying;
+        let kept = Span { from: reply.number("first"), to: reply.number("head") };
+        let fullness = supplying.fullness.after(self.state.first, kept);
+        if fullness.is_full && !supplying.fullness.is_full {
+            supplying.turns.clear();
+        }
+        if fullness != *supplying.fullness {
+            *supplying.fullness = fullness;
+        }
     }
 
     pub(in crate::room) fn forget_retention(&mut self) {
@@ -271,7 +313,7 @@ impl<C: Crypto> Room<C> {
         let names = Vec::from_iter(self.resending.supplying.requests.keys().cloned());
         let name = names.into_iter().find(|it| self.has_turn(cx, it))?;
         let request = &self.resending.supplying.requests[&name];
-        let span = request.left(request.role(cx)).top(WINDOW)?;
+        let span = request.left(request.role(cx, *self.resending.supplying.fullness)).top(WINDOW)?;
         Some(self.read_stored(cx, Job::new(Task::Select(name), span)))
     }
 
@@ -281,7 +323,7 @@ impl<C: Crypto> Room<C> {
         let time = match supplying.turns.get(name) {
             Some(Turn::After(basis)) if *basis == self.state.basis => return false,
             Some(Turn::At(time)) => *time,
-            _ => match request.role(cx) {
+            _ => match request.role(cx, *supplying.fullness) {
                 Role::Sibling => cx.within(TURN / 2),
                 Role::Author => cx.within(TURN / 2) + TURN,
                 Role::Forwarder => cx.within(SPREAD_PER_READER * (1 + self.readers.len() as u64)) + TURN,
@@ -306,7 +348,7 @@ impl<C: Crypto> Room<C> {
         stored: &[Text],
     ) -> Option<Job> {
         let request = self.resending.supplying.requests.get(&name)?;
-        let role = request.role(cx);
+        let role = request.role(cx, *self.resending.supplying.fullness);
         let is_offered = |text: &&Text| match role {
             Role::Sibling => true,
             Role::Author => is_own(cx, text),
