@@ -26,7 +26,10 @@ pub(super) fn was_member(log: &Log, user: &str, seq: u64) -> Option<bool> {
 impl Ledger {
     pub(crate) fn on_answer(&self, host: &Host<impl Crypto>, answer: &Answer) -> Verdict {
         require("encrypted-exclusion", self.asks_of_thieves.get(&answer.key) != Some(&self.forks), || {
-            format!("the device {} of {} sends {:?} to a revoked device", host.id, host.user, answer.seqs)
+            format!(
+                "the device {} of {} sends {:?} to a thief or an impostor",
+                host.id, host.user, answer.seqs
+            )
         })
     }
 }

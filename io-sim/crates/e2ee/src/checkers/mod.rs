@@ -81,7 +81,7 @@ pub(crate) struct Ledger {
     /// The ciphertext of each key.
     generations: BTreeMap<String, Vec<u8>>,
     thefts: Vec<Theft>,
-    /// The key of each ask of a revoked device, with the number of forks before it.
+    /// The key of each ask of a revoked device or an impostor, with the number of forks before it.
     pub(crate) asks_of_thieves: BTreeMap<Key, usize>,
 }
 
