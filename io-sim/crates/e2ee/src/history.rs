@@ -14,6 +14,8 @@ enum Step {
     BackUp,
     AddSuccessor,
     Receive,
+    /// The user's other devices read the backup too.
+    Share,
     Done,
 }
 
@@ -74,6 +76,11 @@ impl<S: Suite> Scenario<S> {
         Ok(())
     }
 
+    fn readers_of_backup(&self) -> Vec<usize> {
+        let has_key = |at: &usize| self.hosts[*at].is_live() && self.first_device(*at) == OWNER;
+        (0..self.hosts.len()).filter(|at| self.succession.has_backup && has_key(at)).collect()
+    }
+
     /// Takes the next step once all commands have ended. Returns whether none is left.
     pub(crate) fn advance_succession(&mut self) -> Verdict<bool> {
         let has_backup = self.succession.has_backup;
@@ -105,6 +112,17 @@ impl<S: Suite> Scenario<S> {
             Step::Receive => {
                 history::check_successor(&self.succession.expected, &self.hosts[last].store)?;
                 self.count(if has_backup { "histories from a backup" } else { "histories from a link" });
+                for at in self.readers_of_backup() {
+                    self.enable_backup(at);
+                    self.command(at, Command::History(HistoryCommand::Flush));
+                }
+                Step::Share
+            }
+            Step::Share => {
+                for at in self.readers_of_backup() {
+                    history::check_reader(&self.hosts[last].store, &self.hosts[at])?;
+                    self.count("devices compared with the backup");
+                }
                 Step::Done
             }
             Step::Done => return Ok(true),

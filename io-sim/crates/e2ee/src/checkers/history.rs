@@ -6,7 +6,7 @@ use tigerchat_e2ee_core::envelope::hex;
 use tigerchat_e2ee_core::{Call, Text};
 
 use super::{Verdict, require};
-use crate::host::Store;
+use crate::host::{Host, Store};
 
 const NAME: &str = "encrypted-history";
 
@@ -17,6 +17,17 @@ pub(crate) fn check_successor(expected: &[Text], store: &Store) -> Verdict {
         let is_equal =
             |it: &Text| it.body == text.body && (it.identity == text.identity || text.forwarded_by.is_some());
         require(NAME, copy.is_some_and(is_equal), || format!("the new device has {copy:?} for {text:?}"))?;
+    }
+    Ok(())
+}
+
+/// The successor's store shows what the backup has, also from devices that are gone.
+pub(crate) fn check_reader(successor: &Store, host: &Host<impl Crypto>) -> Verdict {
+    for text in successor.texts.values().filter(|it| it.body.is_some()) {
+        let copy = host.store.texts.get(&text.seq);
+        require(NAME, copy.is_some_and(|it| it.body == text.body), || {
+            format!("the device {} has {copy:?}, although its backup has {text:?}", host.id)
+        })?;
     }
     Ok(())
 }
