@@ -129,6 +129,26 @@ fn a_link_continues_after_a_restart_at_any_step() {
 }
 
 #[test]
+fn a_flush_ends_if_the_linking_device_stops_during_the_transfer() {
+    let mut bed = team(ModelCrypto::new(1));
+    bed.send(ADA, ROOM, "one");
+    bed.stop(ADA);
+    let (new, code) = show_code(&mut bed);
+    bed.begin(BOB, Command::Link(code));
+    while vault(&bed).is_none() {
+        assert!(bed.step());
+    }
+    bed.stop(BOB);
+
+    bed.start(new);
+    assert_eq!(run(&mut bed, new, HistoryCommand::Flush).unwrap()["receiving"], true);
+
+    bed.start(BOB);
+    assert_eq!(run(&mut bed, new, HistoryCommand::Flush).unwrap()["receiving"], false);
+    assert_eq!(bed.read(new, ROOM), ["one"]);
+}
+
+#[test]
 fn history_that_no_device_takes_is_deleted_after_a_week() {
     let mut bed = team(ModelCrypto::new(1));
     let (_, code) = show_code(&mut bed);

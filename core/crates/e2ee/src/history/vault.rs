@@ -30,8 +30,8 @@ pub(super) const ROOM_TIMEOUT: u64 = 30 * SECOND;
 pub(super) const DELAY: u64 = 5 * SECOND;
 /// The first pause after a pass that has left work. It doubles up to an hour.
 const RETRY: u64 = SECOND / 4;
-/// After this many passes without a vault, no command waits for a link's history. The other device may never send any.
-const ABSENCES_AWAITED: u32 = 6;
+/// After this many passes without a new piece, no command waits for a link's history. The other device may be gone.
+const IDLE_PASSES_AWAITED: u32 = 6;
 /// How long a link's history waits for the new device.
 const LINK_LIFE: u64 = 7 * DAY;
 
@@ -203,7 +203,7 @@ impl Vault {
 
     /// Whether it brings texts to a new device, and has lately made progress.
     pub(crate) fn is_restoring(&self) -> bool {
-        self.is_receiving() && self.error.is_none() && self.retries < ABSENCES_AWAITED
+        self.is_receiving() && self.error.is_none() && self.retries < IDLE_PASSES_AWAITED
     }
 
     /// Whether texts are still to come: it is restoring, or has found its vault and has stalled.
@@ -296,7 +296,7 @@ impl Vault {
 
     pub(super) fn end_pass(&mut self, cx: &mut Context<impl Crypto>, error: Option<Failure>) {
         let is_unfinished = !self.is_backup() && !self.state.is_complete;
-        let is_hopeless = self.state.epoch == 0 && self.retries >= ABSENCES_AWAITED;
+        let is_hopeless = self.state.role == Role::Receiver && self.retries >= IDLE_PASSES_AWAITED;
         let pass = std::mem::take(&mut self.pass);
         self.is_awaited |= pass.is_awaited && is_unfinished && !is_hopeless && error.is_none();
         self.is_in_pass = false;
