@@ -120,7 +120,7 @@ fn the_retention_of_a_later_room_with_the_same_name_deletes_no_text() {
 }
 
 #[test]
-fn foreign_data_at_the_same_address_deletes_no_text_and_gets_no_draft() {
+fn foreign_data_at_the_same_address_deletes_no_text() {
     let mut bed = team_with_text();
     let own = bed.server.clone();
     bed.stop(BOB);
@@ -133,9 +133,6 @@ fn foreign_data_at_the_same_address_deletes_no_text_and_gets_no_draft() {
     let mut other = own;
     for expected in [&[][..], &["precious"], &[], &["precious"]] {
         bed.open(BOB).unwrap();
-        let draft = Draft { room: ROOM.into(), body: Some(json!("secret").to_string()), ..Draft::default() };
-        assert!(bed.run(BOB, Command::Send(draft)).unwrap_err().is(Cause::RoomDeleted));
-
         bed.run(BOB, Command::Sync(ROOM.into(), None)).unwrap();
         assert_eq!(bed.read(BOB, ROOM), expected);
         std::mem::swap(&mut bed.server, &mut other);

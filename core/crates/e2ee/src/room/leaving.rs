@@ -43,12 +43,6 @@ impl<C: Crypto> Room<C> {
         has_moved && [last, &cx.cluster].into_iter().any(|it| cx.unproven_clusters.contains_key(it))
     }
 
-    /// Keeps the drafts and the texts away from such a log.
-    pub(super) fn detach(&mut self, cx: &mut Context<C>) {
-        self.fail_drafts(cx, &Cause::RoomDeleted.into(), &|it| it.draft.body.is_some());
-        self.detach_texts();
-    }
-
     /// The server is asked first, so that a room in use is never forgotten.
     pub(crate) fn forget(&mut self, cx: &mut Context<C>, id: String) {
         self.forgetting.push(id);

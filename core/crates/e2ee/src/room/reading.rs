@@ -281,7 +281,7 @@ impl<C: Crypto> Room<C> {
         let (first, last) = (page.number("first"), next.saturating_sub(1));
         let is_intact = (next, entry.number("time")) == (self.state.seq, self.state.time);
         if !is_intact && self.may_be_foreign(cx) {
-            self.detach(cx);
+            self.detach_texts();
         }
 
         self.begin_review();
