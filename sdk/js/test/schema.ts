@@ -3,7 +3,7 @@ import type * as wire from "../dist/generated/wire.js";
 import type { Json, Method, Params, Push, Result, Session } from "../dist/protocol.js";
 
 /** The short form of `floors`, which only JSON has, and the fields that the SDK sets itself. */
-type LocalField = "floor" | "verified" | "unreadable" | "blocked";
+type LocalField = "floor" | "verified" | "unreadable" | "blocked" | "identity" | "approved" | "forwarded_by";
 
 /** The paths at which `Ours` has a field that `Schema` lacks, or a value that `Schema` does not allow. */
 type Mismatches<Ours, Schema, Path extends string> =
