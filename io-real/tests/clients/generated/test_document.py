@@ -69,6 +69,8 @@ def test_each_operation_answers_as_the_document_says(
     check(ada, "get", ROOM + "/attachments/{attachment}", attachment=attachment)
     check(ada, "post", f"{ROOM}/attachment-copies", {"from_room": "team", "attachment": attachment})
     check(ada, "delete", MESSAGE + "/attachments/{attachment}", attachment=attachment, seq=seq)
+    unused = check(ada, "post", f"{ROOM}/attachments", describe(b"unused"))["attachment"]
+    check(ada, "delete", ROOM + "/uploads/{attachment}", attachment=unused)
     check(ada, "post", "/rooms", {"room": "secret", "encrypted": True})
     check(ada, "post", f"{ROOM}/handshakes", {"basis": "1", "data": "AAAA", "fence": True}, "secret")
     for path in [ROOM, f"{ROOM}/messages", "/inbox"]:
