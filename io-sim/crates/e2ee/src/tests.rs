@@ -36,7 +36,7 @@ impl Script {
     fn answer(&mut self, call: &Call) -> Value {
         let params = &call.params;
         match call.method {
-            "status" => json!({"cluster": self.cluster}),
+            "status" | "whoami" => json!({"user": "ada", "tenant": "demo", "cluster": self.cluster}),
             "devices" => json!({"users": [{"user": "ada", "devices": self.registered}]}),
             "device_set" => {
                 self.registered = vec![json!({
