@@ -333,6 +333,7 @@ fn become_quiet(world: &mut World<'_>, healed: Instant) -> bool {
     while !world.stopped && world.now <= healed.after(BOUND) {
         if world.now == healed.after(BOUND / 2) {
             world.correct_late_clocks();
+            world.end_dispute_of_clocks();
         }
         if world.now == healed.after(BOUND) {
             // Report now: if the log is still advancing, the next observation ends the run.
