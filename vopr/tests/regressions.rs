@@ -88,6 +88,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_022_028_155, "a split leaves attachment rows, and its new shard is recovered empty"),
         (180_026_001_470, "a timeline loads a mention of release 3 before the room has one of release 4"),
         (180_026_000_010, "a blocked user replies to a message in a timeline"),
+        (180_030_001_090, "a repeated deletion erases a moderator's copy of an expired message"),
         (180_026_001_405, "the first entry of an encrypted room omits a member whose role then changes"),
         (180_030_002_225, "a call of the model waits for a dispute of clocks that dead nodes prolong"),
     ] {

@@ -33,6 +33,8 @@ const MEMBERS_AT_ONCE: usize = 128;
 const COMMANDS_MAX: u32 = 32;
 /// The space that is kept for the place, and for its length and that of a command.
 const PLACE_BYTES: usize = size_of::<RemainsPlace>() + USER_NAME_MAX + 8;
+/// Erases another user's copy or quote of the text, because the deleted user's name is not known there.
+const NAMELESS_ERASER: &str = "operator";
 
 /// A moderator's edit that has the text of a deleted user.
 struct CopiedText {
@@ -228,8 +230,8 @@ impl Search<'_, '_> {
 
         let MessageEvent { tenant, room, epoch, seq, author, key: of, .. } = *entry;
         let key = key_of(deleted, room, seq);
-        let erase =
-            Erase { tenant, room, user: author, key, epoch, seq, author, of, salt: self.salt, now: false };
+        let user = if own.is_some() { author } else { NAMELESS_ERASER };
+        let erase = Erase { tenant, room, user, key, epoch, seq, author, of, salt: self.salt, now: false };
         // The deletion has withdrawn the quotes, and a shard that has lost that repeats it too.
         let variant = self.chat.rules().accounts.then_some(Variant::WithdrawsQuotes);
         self.put(Action::Moderate(erase), Guard { finding: Finding::of(entry), variant, ..Guard::default() })

@@ -94,6 +94,7 @@ impl Shard {
         let mut erased = Vec::new();
         for command in RemainsPage::decode(answer.items()).unwrap().commands {
             if let Action::Moderate(erase) = RoomCommand::decode(&mut Reader::new(command)).unwrap().action {
+                assert_eq!(erase.user, if erase.author == ZED.user { ZED.user } else { "operator" });
                 erased.push(erase.seq);
             }
         }
