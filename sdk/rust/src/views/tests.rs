@@ -177,6 +177,18 @@ fn a_visitor_reads_a_parent_for_one_reply_and_again_on_turning_out_to_be_a_membe
 }
 
 #[test]
+fn unread_replies_are_read_again_if_the_connection_broke_before_the_subscription_was_live() {
+    let mut page = page(5, 5);
+    page.messages[0].unread_replies = 1;
+    let mut state = TimelineState::new("a", TimelineOptions::default(), "bob");
+    state.reset(page);
+
+    state.on_reconnect();
+    state.on_live();
+    assert_eq!(state.take_outdated(), [5].into());
+}
+
+#[test]
 fn a_full_window_drops_the_other_end_and_then_appends_nothing() {
     let mut state = timeline();
     (6..=7).for_each(|seq| _ = state.apply(parse(message(seq))));

@@ -78,6 +78,7 @@ impl Reader {
 
             let before = std::mem::replace(&mut connections, self.view.lock().connections);
             if before != connections {
+                self.view.lock().on_reconnect();
                 if self.measure_gap(&connected.cluster).await? > GAP_MAX {
                     break;
                 }

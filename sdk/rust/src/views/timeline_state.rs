@@ -110,7 +110,7 @@ pub(super) struct TimelineState {
     standing: Standing,
     features: Vec<String>,
     is_client_in_background: bool,
-    /// The subscription has caught up before.
+    /// The subscription has caught up or been interrupted before.
     was_live: bool,
     /// The calls that wait for the page of `wanted`.
     waiters: Vec<oneshot::Sender<Result<(), Failure>>>,
@@ -311,6 +311,11 @@ impl TimelineState {
         self.received = seq;
         self.was_live = false;
         self.standing = Standing::Unknown;
+    }
+
+    /// Markers are missed even if the connection broke before the subscription was first live.
+    pub(super) fn on_reconnect(&mut self) {
+        self.was_live = true;
     }
 
     /// A subscription that resumes has missed the markers of threads.
