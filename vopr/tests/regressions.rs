@@ -33,6 +33,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_022_021_886, "a user's deletion reads a room's first entry before a client erases it"),
         (180_022_020_753, "an erasure completes while the tree of texts is empty"),
         (180_026_000_049, "a user reads a thread of a room that they subscribe to"),
+        (180_030_002_986, "a terminal shows the removal of an encrypted file"),
         (180_026_001_002, "a dead replica keeps the shard at a release without `around_unread`"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");

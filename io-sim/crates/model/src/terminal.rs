@@ -154,6 +154,7 @@ pub(crate) fn check_line(room: &str, entry: &Entry, is_erased: bool, line: &str)
         _ if is_erased => (ERASED.into(), None),
         MESSAGE => (format!(": {}", body.as_str().unwrap_or(body.text("text"))), None),
         ERASURE => (format!(" erased #{}", body.number("erased")), None),
+        EDIT if body["mls"].is_string() => (format!(" edited #{parent}: "), Some(body)),
         EDIT => (format!(" edited #{parent}: {}", body.text("text")), None),
         REACTION => (format!(" reacted to #{parent}: "), Some(body)),
         HANDSHAKE => (" sent a handshake".into(), None),
