@@ -193,7 +193,7 @@ pub(crate) fn judge_download(
     let mut refusals = Refusals::default();
     let is_checking = call.is_admin() && call.members.number("seq") == 0;
     match room.uploads.get(id).filter(|it| is_checking && it.seq == 0 && !it.is_removed) {
-        // A shard's time stands still between its commands, so the refusal is never certain.
+        // A shard's time advances only with its commands, so the refusal is never certain.
         Some(unused) => refusals.perhaps(unused.due.earliest <= when.latest, UNKNOWN),
         None => check_served(room, id, &mut refusals),
     }
