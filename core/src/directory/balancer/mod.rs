@@ -247,9 +247,8 @@ impl Balancer<'_> {
                     format!("{title} is choosing a leader. If that lasts, see `tigerctl status`")
                 }
                 None if shard.replicas.iter().any(|it| directory.is_established(shard.id, it.id)) => {
-                    format!(
-                        "{title} has no leader. Start its nodes, or if they are lost run `tigerctl recover`"
-                    )
+                    // The reports may only be late. `status` asks the nodes before it advises a recovery.
+                    format!("{title} has no leader. Start its nodes, or see `tigerctl status`")
                 }
                 None => format!("{title} has no leader. A new shard starts once all of its nodes are up"),
                 Some(_) if self.stalled(shard).is_some() => {

@@ -249,7 +249,7 @@ proptest! {
 }
 
 #[test]
-fn a_recovery_is_not_advised_while_a_quorum_changes_its_leader() {
+fn a_recovery_is_not_advised_for_a_view_change_or_for_missing_reports() {
     let (directory, mut observed) = cluster(&["", "", ""], 1);
     for report in observed.nodes.values_mut().flat_map(|node| &mut node.report.replicas) {
         report.leads_for = None;
@@ -259,6 +259,7 @@ fn a_recovery_is_not_advised_while_a_quorum_changes_its_leader() {
     for (node, state) in [(0, "is choosing a leader"), (1, "is choosing a leader"), (2, "has no leader")] {
         let waits = plan(&directory, &observed).waits;
         assert!(waits.iter().any(|it| it.starts_with(&format!("shard 1 {state}"))), "{waits:?}");
+        assert!(waits.iter().all(|it| !it.contains("recover")), "{waits:?}");
         observed.nodes.remove(&NodeId(node));
     }
 }
