@@ -58,6 +58,10 @@ impl LostDisks {
         self.on_wrong_disk.contains(&place)
     }
 
+    pub(crate) fn is_reformatted(&self, place: Place) -> bool {
+        self.has_wrong_disk(place) && self.rolled_back != Some(place)
+    }
+
     /// Whether the replica has no disk at all to start from.
     pub(crate) fn has_no_disk(&self, place: Place) -> bool {
         self.contains(place) && !self.has_wrong_disk(place)

@@ -121,6 +121,13 @@ impl World<'_> {
                 self.watches[place].look(id, replica, sound, views, |what| seen.push(what));
             }
         }
+
+        // A deposed primary may admit a voter's new disk as a standby (decision 18).
+        let is_standby = |what: &What| matches!(what, What::Members { members, .. } if !members.is_voter(id));
+        if before.is_none() && self.lost.is_reformatted(place) && seen.iter().any(is_standby) {
+            self.observe_at(place, What::Replaced { replica: id });
+        }
+
         if seen.iter().any(|what| matches!(what, What::Checkpointed { .. })) {
             self.audit_authors_at_checkpoint(place);
         }

@@ -80,6 +80,11 @@ impl Uncompared {
             return self.devices.iter().any(|(user, _)| user == call.user() || names(user));
         }
 
+        // The room's shard may have kept its copy of a block that the first shard has lost.
+        if call.method == "reactions" {
+            return self.lost_blocks.iter().any(|(blocker, _)| blocker == call.user());
+        }
+
         self.blocks.iter().any(|(blocker, user)| match call.method {
             "blocks" | "block" | "unblock" => blocker == call.user(),
             "user_export" => names(blocker),
