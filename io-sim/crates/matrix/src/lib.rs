@@ -12,6 +12,7 @@ mod host;
 mod ledger;
 mod obstacles;
 mod older;
+mod rest;
 mod scenario;
 mod writes;
 

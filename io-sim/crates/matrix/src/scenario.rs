@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use io_sim::application::{Application, Network, OlderStore, Pace, Violation, number};
 use serde_json::{Value, json};
-use tigerchat_matrix_core::{LinkStatus, Timing};
+use tigerchat_matrix_core::Timing;
 
 use crate::actions::{ADMIN, CHAT_USERS, MATRIX_USERS};
 use crate::backend::{Answered, Backend};
@@ -14,6 +14,7 @@ use crate::homeserver::rooms::{Event, LEVELS};
 use crate::host::{Host, names};
 use crate::ledger::{BOARD, LOBBY, Ledger, Membership, ROOMS, TEAM};
 use crate::older::Rollback;
+use crate::rest::Rest;
 
 const ACTIONS: u32 = 160;
 const CALM_PHASE_MS: u64 = 40_000;
@@ -69,8 +70,7 @@ pub(crate) struct Scenario {
     polls_at: u64,
     orders_at: u64,
     actions_left: u32,
-    /// A number that changes with either side, and when it last did.
-    activity: (u64, u64),
+    rest: Rest,
 }
 
 impl Scenario {
@@ -102,7 +102,7 @@ impl Scenario {
             polls_at: 0,
             orders_at: 0,
             actions_left: ACTIONS,
-            activity: (0, 0),
+            rest: Rest::default(),
             ledger,
         };
         it.create_rooms();
@@ -247,16 +247,16 @@ impl Scenario {
         let activity = self.backend.entries_read + self.homeserver.rooms.events.len() as u64;
         if is_busy
             || !self.backend.is_at_head
-            || activity != self.activity.0
+            || activity != self.rest.activity
             || self.links.iter().any(|it| matches!(it, LinkState::Wanted(_)))
         {
-            self.activity = (activity, now);
+            self.rest = Rest::begin(activity, now);
         }
-        let is_quiet = |it: &LinkStatus| it.lag_ms == 0 && it.events_behind == 0 && it.state == "up";
-        now > self.activity.1 + self.host.timing.compare + 200
-            && self.host.bridge.as_ref().is_some_and(|it| {
-                it.links(now).iter().all(is_quiet) && it.owed().users == 0 && it.owed().redactions.is_empty()
-            })
+
+        let Some(bridge) = &self.host.bridge else { return false };
+        self.rest.is_reached(&bridge.links(now), self.host.timing.compare + 200, now)
+            && bridge.owed().users == 0
+            && bridge.owed().redactions.is_empty()
     }
 
     /// Begins the next phase once all is done.
@@ -280,7 +280,8 @@ impl Scenario {
             return checkers::check_progress(now < self.due, || format!("{:?}: {:?}", self.phase, links()))
                 .and(Ok(false));
         }
-        (self.due, self.activity.1) = (now + CALM_PHASE_MS, now);
+        self.due = now + CALM_PHASE_MS;
+        self.rest = Rest::begin(self.rest.activity, now);
         match self.phase {
             Phase::Linking => (self.phase, self.due, self.homeserver.is_faulty) = (Phase::Actions, now, true),
             Phase::Healing => {
