@@ -96,6 +96,7 @@ fn has_arrived(end: &End<'_>, at: usize) -> Option<bool> {
 /// Federation gives a late event no place among the others.
 fn check_order(end: &End<'_>, room: usize) -> Verdict {
     let mut last = BTreeMap::new();
+    let mut last_from_matrix = 0;
     let events = end.run.homeserver.rooms.events.iter().filter(|it| it.is_visible() && !it.is_late);
     for (event, at) in events.filter_map(|it| Some((it, draft_of_event(it)?))) {
         let draft = &end.run.ledger.drafts[at];
@@ -118,6 +119,10 @@ fn check_order(end: &End<'_>, room: usize) -> Verdict {
         let verdict = require(NAME, before <= seq, || {
             format!("entry {seq} follows entry {before} in Matrix: {event:?}")
         });
+        if draft.is_from_matrix && std::mem::replace(&mut last_from_matrix, seq) > seq && verdict.is_ok() {
+            let exception = if is_paced { "matrix-slow-mode-overtaken" } else { "matrix-file-overtaken" };
+            end.run.ledger.exceptions.borrow_mut().push(exception);
+        }
         end.excuse(verdict, || end.undone_expiry(at))?;
     }
     Ok(())

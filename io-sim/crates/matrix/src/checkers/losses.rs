@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::{End, Verdict, draft_of_event};
 use crate::actions::{ADMIN, MATRIX_USERS};
 use crate::homeserver::rooms::{EPOCH_MS, Event};
+use crate::host::names;
 use crate::writes::Write;
 
 impl End<'_> {
@@ -77,7 +78,10 @@ impl End<'_> {
     pub(super) fn may_wait_for_file(&self, at: usize) -> bool {
         let drafts = &self.run.ledger.drafts;
         let events = self.run.homeserver.rooms.events.iter().chain(&self.run.homeserver.lost);
-        let files = events.filter(|it| it.sender == drafts[at].author && it.content["url"].is_string());
+        let local = format!("mxc://{}/", names().server);
+        let has_remote_file =
+            |it: &Event| it.content["url"].as_str().is_some_and(|it| !it.starts_with(&local));
+        let files = events.filter(|it| it.sender == drafts[at].author && has_remote_file(it));
         files.filter_map(draft_of_event).any(|it| it <= at && drafts[it].room == drafts[at].room)
     }
 
