@@ -448,6 +448,8 @@ export interface Deletion extends Op {
   state: "none" | "waiting" | "running" | "done";
   erase: boolean;
   percent: number;
+  /** When the deletion was ordered, in Unix nanoseconds. Servers up to 0.1.2 omit it. */
+  time?: U64;
   rooms_left: number;
   erased: number;
   /** The immutable rooms that have entries of the user. With `more`, there are others. */

@@ -1366,6 +1366,9 @@ pub struct DeletionStatus {
     /// The rooms that have lost a setting or their last owner.
     pub rooms: Vec<AffectedRoom>,
     pub more_rooms: Option<bool>,
+    /// When the deletion was ordered, in Unix nanoseconds. Absent with the state `none`.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
+    pub time: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, serde::Deserialize)]

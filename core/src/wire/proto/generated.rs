@@ -1328,6 +1328,8 @@ pub struct DeletionStatus {
     pub rooms: ::prost::alloc::vec::Vec<AffectedRoom>,
     #[prost(bool, optional, tag = "71")]
     pub more_rooms: ::core::option::Option<bool>,
+    #[prost(uint64, optional, tag = "72")]
+    pub time: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AffectedRoom {
@@ -2104,7 +2106,7 @@ target!(ExportedThreads: room markers);
 target!(ExportedMarker: thread read);
 target!(ExportedSettings: room hidden silenced notify);
 target!(ExportedRoom: room role read);
-target!(DeletionStatus: state erase percent rooms_left erased kept more op shard rooms more_rooms);
+target!(DeletionStatus: state erase percent rooms_left erased kept more op shard rooms more_rooms time);
 target!(AffectedRoom: room settings_cleared ownerless owner_appointed);
 target!(Push: room; kind push::Kind,
     event Event

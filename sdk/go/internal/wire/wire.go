@@ -887,6 +887,8 @@ type DeletionStatus struct {
 	// The rooms that have lost a setting or their last owner.
 	Rooms     []AffectedRoom `json:"rooms,omitzero"`
 	MoreRooms *bool          `json:"more_rooms,omitzero"`
+	// When the deletion was ordered, in Unix nanoseconds. Absent with the state `none`.
+	Time *uint64 `json:"time,string,omitzero"`
 }
 
 type AffectedRoom struct {

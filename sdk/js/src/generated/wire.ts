@@ -958,6 +958,8 @@ export interface DeletionStatus {
   /** The rooms that have lost a setting or their last owner. */
   rooms: AffectedRoom[];
   more_rooms?: boolean;
+  /** When the deletion was ordered, in Unix nanoseconds. Absent with the state `none`. */
+  time?: U64;
 }
 
 export interface AffectedRoom {

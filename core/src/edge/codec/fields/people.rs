@@ -170,6 +170,9 @@ fn deletion<F: Fields + ?Sized>(out: &mut F, state: Option<Deletion>) {
     out.number("percent", percent.into());
     out.number("rooms_left", rooms_left.get());
     out.number("erased", erased.get());
+    if let Some(deletion) = state {
+        out.big("time", deletion.id.get());
+    }
 }
 
 fn affected_room<F: Fields + ?Sized>(out: &mut F, &(room, effects): &(&str, RoomEffects)) {
