@@ -1,5 +1,7 @@
 """What the bridge still knows of moderation and of owed removals after the loss of its database."""
 
+import json
+import re
 import shutil
 from contextlib import contextmanager
 
@@ -44,14 +46,39 @@ def test_an_expired_kick_is_not_repeated_and_a_departure_in_the_outage_is_carrie
     assert mia.id in site.roles("kicks")
 
 
-def test_a_refused_redaction_stays_due_after_its_erasure_has_expired(site):
+def await_owed(site, room, count):
+    """Waits until this many redactions are due, for as long as their number changes."""
+
+    def due():
+        return owed(site)["redactions"].get(room, 0)
+
+    while (last := due()) != count:
+        wait_until(f"{count} redactions are due, not {last}", lambda: due() != last)
+
+
+def listed_redactions(site):
+    """How many the bot's account data has."""
+
+    def read(suffix):
+        path = ["user", site.bot, "account_data", f"tigerchat.bridge{suffix}"]
+        return json.loads(bot_of(site).ok("GET", path)["list"])
+
+    return sum(len(read(f".{page}")) for page in range(read("")["pages"]["count"]))
+
+
+def test_all_refused_redactions_stay_due_after_their_erasures_have_expired(site):
     there, admin = adopted(site, "due")
-    seq = publish(site, "due", "secret")
-    event = admin.find(there, "secret")["event_id"]
+    secrets = [f"secret {number}" for number in range(210)]
+    seqs = []
+    for text in ["kept", *secrets]:
+        seqs.append(publish(site, "due", text))
+        wait_until("it has crossed", lambda: not site.bridge.metric("matrix_link_lag_seconds"))
+    admin.find(there, secrets[-1])
     set_levels(admin, there, events={"m.room.redaction": 100})
-    site.ok("erase", room="due", seq=seq)
-    note = ["user", site.bot, "account_data", "tigerchat.bridge"]
-    wait_until("it is listed", lambda: event in bot_of(site).ok("GET", note)["list"])
+    for seq in seqs[1:]:
+        site.ok("erase", room="due", seq=seq)
+    await_owed(site, "due", len(secrets))
+    wait_until("they are listed", lambda: listed_redactions(site) == len(secrets))
 
     with lost_database(site):
         head = int(publish(site, "due", "later"))
@@ -60,8 +87,42 @@ def test_a_refused_redaction_stays_due_after_its_erasure_has_expired(site):
             "the erasure has expired",
             lambda: publish(site, "due", "later") and int(site.ok("history", room="due")["first"]) > head,
         )
-        set_levels(admin, there, events={})
-    wait_until("it is redacted", lambda: admin.ok("GET", ["rooms", there, "event", event])["content"] == {})
+    await_owed(site, "due", len(secrets))
+
+    set_levels(admin, there, events={})
+    await_owed(site, "due", 0)
+    assert set(admin.texts(there)) - {"later"} == {"kept"}
+    wait_until("none is listed", lambda: listed_redactions(site) == 0)
+
+
+@pytest.mark.parametrize("absence", [outage, lost_database])
+def test_a_deletion_reaches_expired_messages_although_the_name_has_a_new_user(site, absence):
+    room = user = f"reused-{absence.__name__}"
+    there, admin = adopted(site, room)
+    publish(site, room, "first user", user=user)
+    expire(site, room, there, admin)
+
+    with absence(site):
+        site.ok("user_delete", user=user, erase=True)
+        wait_until("it is done", lambda: site.ok("user_deletion", user=user)["state"] == "done")
+        site.ok("user_set", user, name="Second")
+    wait_until("the deletion arrives", lambda: "first user" not in admin.texts(there))
+
+    # A rebuild repeats the deletion. Users are handled by name, so the witness's deletion follows it.
+    witness = f"{user}-witness"
+    for author, text in [(user, "second user"), (witness, "witness")]:
+        publish(site, room, text, user=author)
+        admin.find(there, text)
+    expire(site, room, there, admin)
+    with lost_database(site):
+        site.ok("user_delete", user=witness, erase=True)
+    wait_until("the witness is erased", lambda: "witness" not in admin.texts(there))
+    assert "second user" in admin.texts(there)
+
+    with outage(site):
+        site.ok("user_delete", user=user, erase=True)
+        site.ok("user_set", user, name="Third")
+    wait_until("the second deletion arrives", lambda: "second user" not in admin.texts(there))
 
 
 def test_the_end_of_a_mute_restores_a_high_level(site):
@@ -126,7 +187,8 @@ def test_an_erasure_that_has_expired_unread_stays_due_until_it_is_settled(site, 
     with lost_database(site):
         publish(site, room, "rebuilt")
     admin.find(there, "rebuilt")
-    assert f"settle {room}" in site.bridge.run("status") and site.bridge.metric("matrix_owed") >= 1
+    assert f"settle {room}" in site.bridge.run("status")
+    assert re.search(r'^tigerchat_matrix_owed{.*kind="gaps".*} [1-9]', site.bridge.admin("/metrics"), re.M)
     assert "secret" in admin.texts(there)
 
     site.bridge.run("settle", room, "--expired", action)

@@ -35,6 +35,10 @@ const NOTE: &str = "tigerchat.bridge";
 
 type Encoded = Result<hyper::Request<Vec<u8>>, Failure>;
 
+fn note_type(page: Option<u64>) -> String {
+    page.map_or(NOTE.into(), |number| format!("{NOTE}.{number}"))
+}
+
 /// What a homeserver would answer.
 pub(super) fn invalid(cause: impl Display) -> Failure {
     let body = json!({"errcode": "M_INVALID_PARAM", "error": cause.to_string()});
@@ -89,19 +93,26 @@ impl Encoder {
             .map_err(invalid)
     }
 
+    fn get_note(&self, page: Option<u64>) -> Encoded {
+        let bot = id(self.names.bot())?;
+        self.build(get_global_account_data::v3::Request::new(bot, note_type(page).into()), None)
+    }
+
+    fn set_note(&self, page: Option<u64>, content: &Value) -> Encoded {
+        let bot = id(self.names.bot())?;
+        self.build(
+            set_global_account_data::v3::Request::new_raw(bot, note_type(page).into(), raw(content)),
+            None,
+        )
+    }
+
     pub(super) fn encode(&self, request: Request) -> Encoded {
+        let page = request.note_page();
         match request {
             Request::Ping => self.build(request_ping::v1::Request::new(service_id(&self.names)), None),
-            Request::GetNote => self
-                .build(get_global_account_data::v3::Request::new(id(self.names.bot())?, NOTE.into()), None),
-            Request::SetNote { content } => self.build(
-                set_global_account_data::v3::Request::new_raw(
-                    id(self.names.bot())?,
-                    NOTE.into(),
-                    raw(&content),
-                ),
-                None,
-            ),
+            Request::GetNote => self.get_note(None),
+            Request::GetState { .. } if page.is_some() => self.get_note(page),
+            Request::SetNote { content } => self.set_note(page, &content),
             Request::Profile { user } => self.build(get_profile::v3::Request::new(id(user)?), None),
             Request::Register { user } => self.register(&id(user)?),
             #[allow(deprecated, reason = "its successor needs Matrix 1.16")]

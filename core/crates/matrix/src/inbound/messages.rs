@@ -20,7 +20,9 @@ use crate::{media, text};
 
 fn mapping(cx: &Context, event: &Event, kind: u8, parent: u64) -> Mapping {
     let (id, sender) = (event.id.clone(), event.sender.clone());
-    Mapping { event: id, room: cx.index_of(event), sender, kind, parent, ..Mapping::default() }
+    // The clock of the sender's server may be ahead.
+    let time = Some(event.time().min(cx.unix()));
+    Mapping { event: id, room: cx.index_of(event), sender, kind, parent, time, ..Mapping::default() }
 }
 
 fn message_of(cx: &Context, event: &str) -> Option<(u64, Mapping)> {

@@ -38,6 +38,9 @@ pub(crate) struct Mapping {
     pub(crate) kind: u8,
     pub(crate) parent: u64,
     pub(crate) chain: String,
+    /// When it was written, in Unix milliseconds. Mappings of earlier releases lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) time: Option<u64>,
     /// The root of the Matrix thread that a message is in.
     pub(crate) thread: Option<String>,
     /// For a reaction, from [`reaction_of`].

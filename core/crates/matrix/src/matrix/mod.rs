@@ -26,6 +26,8 @@ pub(crate) const REDACTION_EVENT: &str = "m.room.redaction";
 pub(crate) const MEMBER_EVENT: &str = "m.room.member";
 pub(crate) const NAME_EVENT: &str = "m.room.name";
 pub(crate) const LEVELS_EVENT: &str = "m.room.power_levels";
+/// The `kind` of a [`Request::GetState`] that reads account data.
+const NOTE_PAGE: &str = "tigerchat.bridge.page";
 
 /// A request of the client-server API. The bot sends those that name no `sender`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +35,7 @@ pub enum Request {
     Ping,
     /// The bot's account data, in which the homeserver keeps the list of links.
     GetNote,
+    /// With a `page` in `content`, it writes that [further page](Self::note_page).
     SetNote {
         content: Value,
     },
@@ -92,6 +95,7 @@ pub enum Request {
     State {
         room: String,
     },
+    /// It can also read a [further page](Self::note_page) of the account data.
     GetState {
         room: String,
         kind: &'static str,
@@ -130,6 +134,27 @@ pub enum Request {
         url: String,
         headers: Vec<(String, String)>,
     },
+}
+
+impl Request {
+    /// The further page of the bot's account data that this request reads or writes.
+    ///
+    /// Pages have no variants of their own, because this enum is released and exhaustive.
+    pub fn note_page(&self) -> Option<u64> {
+        match self {
+            Self::GetState { kind: NOTE_PAGE, key, .. } => key.parse().ok(),
+            Self::SetNote { content } => content["page"].as_u64(),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn get_note_page(number: u64) -> Self {
+        Self::GetState { room: String::new(), kind: NOTE_PAGE, key: format!("{number}") }
+    }
+
+    pub(crate) fn set_note_page(number: u64, list: &str) -> Self {
+        Self::SetNote { content: serde_json::json!({"page": number, "list": list}) }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

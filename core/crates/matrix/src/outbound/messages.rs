@@ -12,6 +12,7 @@ use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
 use crate::matrix::state::RoomState;
 use crate::output::{Direction, Report};
+use crate::recovery::entries::NANOSECONDS_PER_MS;
 use crate::remote::invitations;
 use crate::{media, text};
 
@@ -155,6 +156,7 @@ async fn attempt(cx: &Context, entry: &Entry, parent: Option<&Mapping>, way: Way
         kind: entry.kind,
         parent: entry.parent,
         chain: entry.chain.clone(),
+        time: Some(entry.time / NANOSECONDS_PER_MS),
         ..Mapping::default()
     };
     let mut content = text::to_matrix(entry.json(), is_by_bot.then_some(&*entry.author));

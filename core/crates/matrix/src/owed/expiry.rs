@@ -3,12 +3,14 @@
 //! Invariant: expiry ends a mapping only together with its events.
 
 use alloc::format;
+use alloc::string::String;
 
 use serde_json::json;
 
-use super::users;
+use super::users::{self, UserErasure};
 use crate::failure::{Code, Result};
 use crate::keys::digest;
+use crate::links::mappings::Mapping;
 use crate::links::{Context, Link};
 use crate::outbound::erasures;
 use crate::output::Direction;
@@ -83,30 +85,52 @@ pub(super) async fn redact(cx: &Context, seq: u64) -> Result {
     erasures::redact(cx, seq).await
 }
 
-pub(super) fn order_erasure(shared: &Shared, link: &Link, user: &str) {
-    link.table(shared, ERASED_USERS).put(user, &true);
+pub(super) fn order_erasure(shared: &Shared, link: &Link, user: &str, erasure: UserErasure) {
+    link.table(shared, ERASED_USERS).put(user, &erasure);
     shared.wake(Task::Link(link.id, Direction::ToMatrix));
 }
 
 /// Redacts the expired entries of deleted users. The room's log has an erasure for each of their other entries.
 pub(crate) async fn erase_users(cx: &Context) -> Result {
-    let orders = cx.table::<bool>(ERASED_USERS);
-    while let Some((user, _)) = orders.first() {
+    let orders = cx.table::<UserErasure>(ERASED_USERS);
+    while let Some((user, erasure)) = orders.first() {
         let first = cx.history(None, json!({"limit": 1})).await?.first;
         if !advance(cx, first).await? {
             continue;
         }
 
-        let entries = entries_of(cx, &cx.link, &user);
-        while let Some((key, seq)) = entries.first() {
-            // A restore of the cluster uses sequence numbers again.
-            if seq < first && cx.mapping(seq).and_then(|it| cx.author_of(&it)).as_ref() == Some(&user) {
-                erasures::redact_with_children(cx, seq).await?;
-            }
-            entries.delete(&key);
+        erase_user(cx, &user, erasure, first).await?;
+        // The name may have been deleted again meanwhile.
+        if orders.get(&user) == Some(erasure) {
+            orders.delete(&user);
         }
-        unplaced::redact_of_user(cx, &user).await?;
-        orders.delete(&user);
     }
     Ok(())
+}
+
+async fn erase_user(cx: &Context, user: &str, erasure: UserErasure, first: u64) -> Result {
+    let entries = entries_of(cx, &cx.link, user);
+    let mut after = String::new();
+    while let Some((key, seq)) = entries.after(&after, 1).pop() {
+        after = key;
+
+        // A restore of the cluster uses sequence numbers again.
+        let is_listed = |it: &Mapping| seq < first && cx.author_of(it).as_deref() == Some(user);
+        if let Some(mapping) = cx.mapping(seq).filter(is_listed) {
+            if !erasure.covers(written_at(cx, &mapping).await?) {
+                continue;
+            }
+            erasures::redact_with_children(cx, seq).await?;
+        }
+        entries.delete(&after);
+    }
+    unplaced::redact_of_user(cx, user, erasure).await
+}
+
+/// Unix milliseconds. `None` if an earlier release has made the mapping, and the bot cannot see the event.
+async fn written_at(cx: &Context, mapping: &Mapping) -> Result<Option<u64>> {
+    if mapping.time.is_some() {
+        return Ok(mapping.time);
+    }
+    Ok(cx.event(&cx.room_of(mapping), &mapping.event).await?.map(|it| it.time()))
 }

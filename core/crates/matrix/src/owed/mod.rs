@@ -7,6 +7,7 @@ pub(crate) mod blocked;
 pub(crate) mod expiry;
 pub(crate) mod files;
 pub(crate) mod gaps;
+pub(crate) mod pages;
 pub(crate) mod redactions;
 pub(crate) mod users;
 

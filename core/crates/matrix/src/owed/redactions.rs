@@ -1,12 +1,12 @@
 //! Redactions, which stay in the database while the homeserver refuses them.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::pages::{self, Listed};
 use crate::failure::{Code, Failure, Result, unless_refused};
 use crate::keys::digest;
 use crate::links::{Context, Link};
@@ -20,13 +20,8 @@ const OWED: &str = "owed";
 /// The Matrix rooms to which the bot has been invited back.
 const READMISSIONS: &str = "readmissions";
 const ABANDONED: &str = "abandoned";
-/// The most that the homeserver's list of links has.
-const LISTED_MAX: usize = 200;
 
-/// By link and event.
-pub(crate) type Listed = BTreeMap<u64, BTreeMap<String, Redaction>>;
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Redaction {
     room: String,
     /// The sender of the event to redact.
@@ -41,24 +36,18 @@ pub(crate) fn is_due(cx: &Context, event: &str) -> bool {
     cx.table::<Redaction>(OWED).get(event).is_some()
 }
 
-/// Those to keep outside the database. Each link that owes some has an equal share.
-pub(crate) fn to_list(shared: &Shared) -> Listed {
+pub(super) fn is_stored(shared: &Shared, listed: &Listed) -> bool {
     let links = shared.links.borrow();
-    let owing = links.values().filter(|it| count(shared, it) > 0).take(LISTED_MAX);
-    let share = LISTED_MAX / owing.clone().count().max(1);
-    owing.map(|it| (it.id, BTreeMap::from_iter(it.table(shared, OWED).from("", share)))).collect()
+    links.get(&listed.link).is_some_and(|it| it.table::<Redaction>(shared, OWED).get(&listed.event).is_some())
 }
 
-/// Stores those that the database lacks.
-pub(crate) fn take_listed(shared: &Shared, listed: &Listed) {
-    for link in shared.links.borrow().values() {
-        for (event, redaction) in listed.get(&link.id).into_iter().flatten() {
-            let owed = link.table(shared, OWED);
-            if owed.get(event).is_none() {
-                owed.put(event, redaction);
-                link.table(shared, "counts").put(OWED, &(count(shared, link) + 1));
-            }
-        }
+/// Makes a redaction due, unless its link has ended.
+pub(super) fn store(shared: &Shared, listed: &Listed) {
+    if let Some(link) = shared.links.borrow().get(&listed.link)
+        && !is_stored(shared, listed)
+    {
+        link.table(shared, OWED).put(&listed.event, &listed.redaction);
+        link.table(shared, "counts").put(OWED, &(count(shared, link) + 1));
     }
 }
 
@@ -69,8 +58,9 @@ pub(crate) async fn redact(cx: &Context, room: &str, event: &str, sender: &str) 
         return Ok(());
     }
 
-    cx.table(OWED).put(event, &redaction);
-    cx.table("counts").put(OWED, &(count(cx, &cx.link) + 1));
+    let listed = Listed { link: cx.link.id, event: event.into(), redaction };
+    store(cx, &listed);
+    pages::add(cx, listed);
     cx.wake_direction(Direction::ToMatrix);
     Ok(())
 }

@@ -1,19 +1,22 @@
 //! The task that notices deleted TigerChat users. The cluster does not announce a deletion, so it reads their profiles.
+//! A new profile replaces the mark of a deletion, so it also reads `user_deletion` for all users in turn.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tigerchat_protocol::errors::ErrorCode;
 
 use super::expiry;
+use crate::chat::number;
 use crate::failure::{Code, Failure, Result};
 use crate::keys::digest;
 use crate::links::Ending;
 use crate::matrix::Request;
 use crate::outbound::ghosts::{PROFILES_PER_CALL, Profile, Profiles};
+use crate::recovery::entries::NANOSECONDS_PER_MS;
 use crate::scheduler::Task;
 use crate::shared::{Port, Shared};
 
@@ -22,6 +25,36 @@ const AUTHORS: &str = "authors";
 const GHOSTS: &str = "ghosts";
 /// The deleted users whose erasure the links have been given.
 const ERASED: &str = "erased";
+/// For each table of users, the last user whose deletion has been read in turn.
+const TURNS: &str = "deletion-turns";
+/// The users of each table whose deletion is read in one round.
+const TURN_USERS: usize = 1_000;
+/// The pause after each of those reads, in milliseconds. It leaves half of the default rate limit to the links.
+const TURN_PAUSE: u64 = 10;
+
+/// The order to redact a deleted user's expired messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UserErasure {
+    /// The deletion's time in Unix milliseconds. Edges of earlier releases do not report it.
+    until: Option<u64>,
+    /// The name has no new profile.
+    is_marked: bool,
+}
+
+impl UserErasure {
+    /// Whether a message of this time is the deleted user's. The name may have a new user.
+    pub(crate) fn covers(self, time: Option<u64>) -> bool {
+        self.until.zip(time).map_or(self.is_marked, |(until, time)| time <= until)
+    }
+}
+
+/// The users for whom `user_deletion` is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Those whose mark has changed, or who are still due.
+    Changed,
+    All,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Deletions {
@@ -36,6 +69,9 @@ struct Deletion {
     state: String,
     #[serde(default)]
     erase: bool,
+    /// Unix nanoseconds, or zero.
+    #[serde(default, deserialize_with = "number")]
+    time: u64,
 }
 
 fn is_known(shared: &Shared, user: &str) -> bool {
@@ -68,11 +104,13 @@ pub(crate) async fn watch(port: Port) {
         }
 
         let suspected = Vec::from_iter(core::mem::take(&mut port.deletions.borrow_mut().suspected));
-        look_at(&port, &suspected).await;
+        look_at(&port, &suspected, Scope::All).await;
         if port.now() >= round_at {
             round_at = port.now() + port.timing.compare;
             look_at_all(&port, GHOSTS).await;
             look_at_all(&port, AUTHORS).await;
+            take_turn(&port, GHOSTS).await;
+            take_turn(&port, AUTHORS).await;
         }
         port.wait(round_at).await;
     }
@@ -84,12 +122,28 @@ async fn look_at_all(port: &Port, table: &str) {
         let rows = port.tables.table::<u64>(table).after(&after, PROFILES_PER_CALL);
         let users = Vec::from_iter(rows.into_iter().map(|it| it.0));
         let Some(last) = users.last() else { return };
-        look_at(port, &users).await;
+        look_at(port, &users, Scope::Changed).await;
         after.clone_from(last);
     }
 }
 
-async fn look_at(port: &Port, mut users: &[String]) {
+async fn take_turn(port: &Port, table: &str) {
+    let turns = port.tables.table::<String>(TURNS);
+    let after = turns.get(table);
+    let rows = port.tables.table::<u64>(table).after(after.as_deref().unwrap_or_default(), TURN_USERS);
+    let users = Vec::from_iter(rows.into_iter().map(|it| it.0));
+    for batch in users.chunks(PROFILES_PER_CALL) {
+        look_at(port, batch, Scope::All).await;
+    }
+
+    if let Some(last) = users.get(TURN_USERS - 1) {
+        turns.put(table, last);
+    } else if after.is_some() {
+        turns.delete(table);
+    }
+}
+
+async fn look_at(port: &Port, mut users: &[String], scope: Scope) {
     while !users.is_empty() {
         let query = json!({"users": users, "consistency": "linearizable"});
         let profiles = match port.ask::<Profiles>(None, "users", query).await {
@@ -102,16 +156,19 @@ async fn look_at(port: &Port, mut users: &[String]) {
         };
 
         for profile in &profiles {
-            settle(port, profile).await;
+            settle(port, profile, scope).await;
+            if scope == Scope::All {
+                port.sleep(TURN_PAUSE).await;
+            }
         }
         // A reply has as many profiles as fit.
         users = &users[profiles.len().clamp(1, users.len())..];
     }
 }
 
-async fn settle(port: &Port, profile: &Profile) {
+async fn settle(port: &Port, profile: &Profile, scope: Scope) {
     let cleared = clear_name(port, profile).await;
-    let result = cleared.and(pass_erasure_on(port, profile).await);
+    let result = cleared.and(pass_erasure_on(port, profile, scope).await);
     if result == Ok(true) {
         port.deletions.borrow_mut().unfinished.remove(&profile.user);
         return;
@@ -148,35 +205,59 @@ async fn clear_name(port: &Port, profile: &Profile) -> Result {
 }
 
 /// Returns false while the cluster is still deleting the user, because more of their entries may expire meanwhile.
-async fn pass_erasure_on(port: &Port, Profile { user, deleted, .. }: &Profile) -> Result<bool> {
-    let erased = port.tables.table::<bool>(ERASED);
-    let is_passed_on = erased.get(user).is_some();
-    if is_passed_on && !deleted {
-        erased.delete(user);
-    }
-    if is_passed_on || !deleted {
+async fn pass_erasure_on(port: &Port, profile: &Profile, scope: Scope) -> Result<bool> {
+    let user = &profile.user;
+    let erased = port.tables.table::<UserErasure>(ERASED);
+    let passed_on = erased.get(user);
+    let is_changed = profile.deleted != passed_on.is_some_and(|it| it.is_marked);
+    if scope == Scope::Changed && !is_changed && !port.deletions.borrow().unfinished.contains_key(user) {
         return Ok(true);
     }
 
-    let deletion: Deletion = match port.ask(None, "user_deletion", json!({"user": user})).await {
-        Err(failure) if failure.kind() == Some(ErrorCode::Forbidden) => {
-            let cause =
-                "to erase a deleted user's expired messages, the bridge's token needs `manage` for `*`";
-            let is_needed = port.links.borrow().values().any(|it| expiry::has_entries_of(port, it, user));
-            return if is_needed { Err(Code::DeletionUnreadable.failure(cause)) } else { Ok(true) };
+    let Some(deletion) = read_deletion(port, profile).await?.filter(|it| it.erase) else {
+        if passed_on.is_some() && !profile.deleted {
+            erased.delete(user);
         }
-        deletion => deletion?,
-    };
-    if !deletion.erase {
         return Ok(true);
-    }
+    };
     if deletion.state != "done" {
         return Ok(false);
     }
 
-    for link in port.links.borrow().values().filter(|it| it.record().ending != Some(Ending::Left)) {
-        expiry::order_erasure(port, link, user);
+    let until = (deletion.time > 0).then_some(deletion.time / NANOSECONDS_PER_MS);
+    let erasure = UserErasure { until, is_marked: profile.deleted };
+    if passed_on == Some(erasure) {
+        return Ok(true);
     }
-    erased.put(user, &true);
+
+    // An order that covers nothing must not replace an order that a link has yet to execute.
+    if until.is_some() || profile.deleted {
+        for link in port.links.borrow().values().filter(|it| it.record().ending != Some(Ending::Left)) {
+            expiry::order_erasure(port, link, user, erasure);
+        }
+    }
+    erased.put(user, &erasure);
     Ok(true)
+}
+
+/// `None` if the cluster refuses the read, and nothing is known to depend on it.
+async fn read_deletion(port: &Port, Profile { user, deleted, .. }: &Profile) -> Result<Option<Deletion>> {
+    let result = loop {
+        match port.ask(None, "user_deletion", json!({"user": user})).await {
+            // A failure would count the user as due.
+            Err(failure) if failure.temporary && !deleted => port.back_off(u32::MAX, &failure).await,
+            result => break result,
+        }
+    };
+
+    match result {
+        Err(_) if !deleted => Ok(None),
+        Err(failure) if failure.kind() == Some(ErrorCode::Forbidden) => {
+            let cause =
+                "to erase a deleted user's expired messages, the bridge's token needs `manage` for `*`";
+            let is_needed = port.links.borrow().values().any(|it| expiry::has_entries_of(port, it, user));
+            if is_needed { Err(Code::DeletionUnreadable.failure(cause)) } else { Ok(None) }
+        }
+        deletion => deletion.map(Some),
+    }
 }

@@ -16,7 +16,7 @@ use crate::links::{Context, Ending};
 use crate::matrix::event::Event;
 use crate::store::{Table, ordered};
 
-pub(super) const NANOSECONDS_PER_MS: u64 = 1_000_000;
+pub(crate) const NANOSECONDS_PER_MS: u64 = 1_000_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct FoundEntry {
@@ -56,6 +56,7 @@ pub(super) fn mapping_for(entry: &Entry) -> Mapping {
         kind: entry.kind,
         parent: entry.parent,
         chain: entry.chain.clone(),
+        time: Some(entry.time / NANOSECONDS_PER_MS),
         reaction: emoji.map_or(0, |it| reaction_of(&entry.author, it)),
         ..Mapping::default()
     }

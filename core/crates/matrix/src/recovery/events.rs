@@ -188,7 +188,7 @@ fn mapping_without_entry(cx: &Context, event: &Event) -> Mapping {
         _ => MESSAGE,
     };
     let parent = event.relation().and_then(|it| cx.mapping_of(it.1)).map_or(0, |it| it.0);
-    Mapping { kind, parent, reaction: reaction_in(cx, event), ..Mapping::default() }
+    Mapping { kind, parent, time: Some(event.time()), reaction: reaction_in(cx, event), ..Mapping::default() }
 }
 
 fn with_event(survey: &Survey, mapping: Mapping, event: &Event) -> Mapping {

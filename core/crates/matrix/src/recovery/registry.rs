@@ -3,7 +3,6 @@
 //! Invariant: a link takes no step until the homeserver lists it as it is. Links are numbered in order and only move
 //! forward, so either copy of the list may be the older one.
 
-use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,7 +17,7 @@ use crate::links::{self, Context, Ending, Link, Record, ReplacedRoom};
 use crate::matrix::Request;
 use crate::output::Direction;
 use crate::owed::gaps::Gap;
-use crate::owed::redactions;
+use crate::owed::pages::{self, PageProgress, PageSummary};
 use crate::scheduler::{NEVER, Task};
 use crate::shared::{Port, Shared};
 use crate::store::{Table, ordered};
@@ -109,9 +108,9 @@ struct List {
     carried: u64,
     links_made: u64,
     links: BTreeMap<u64, Listing>,
-    /// The refused redactions. The erasures that have ordered them may expire.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    owed: redactions::Listed,
+    /// The pages of refused redactions, which are written before the list.
+    #[serde(default)]
+    pages: PageSummary,
 }
 
 #[derive(Debug, Default)]
@@ -125,6 +124,7 @@ pub(crate) struct Registry {
     waiting: BTreeSet<Task>,
     /// An earlier release has made links, which it has not listed.
     has_unlisted_links: bool,
+    pub(crate) pages: PageProgress,
 }
 
 fn revision(shared: &Shared) -> u64 {
@@ -235,8 +235,14 @@ async fn synchronize(port: &Port, writer: u64) -> Result {
         merge(port, found)?;
     }
 
+    pages::read_unread(port).await?;
     port.registry.borrow_mut().is_merged = true;
     apply_early_unlinks(port);
+
+    if found != written {
+        pages::mark_all_changed(port);
+    }
+    let pages = pages::write_changed(port).await?;
 
     let mut list = List {
         owner: owner(port),
@@ -246,7 +252,7 @@ async fn synchronize(port: &Port, writer: u64) -> Result {
         carried: port.totals.borrow().carried[Direction::FromMatrix as usize],
         links_made: links_made(port),
         links: port.links.borrow().iter().map(|(id, link)| (*id, Listing::of(&link.record()))).collect(),
-        owed: redactions::to_list(port),
+        pages,
     };
     let is_kept = found == written || note["is_too_long"] == true || list.links_made == 0;
     if is_kept && written.as_ref() == Some(&list) {
@@ -271,9 +277,6 @@ async fn write(port: &Port, list: &List) -> Result {
     let text = serde_json::to_string(list).expect("it is plain data");
     let content = json!({"has_linked": true, "list": text});
     match port.execute(Request::SetNote { content }).await {
-        Err(failure) if failure.errcode == "M_TOO_LARGE" && !list.owed.is_empty() => {
-            Box::pin(write(port, &List { owed: BTreeMap::new(), ..list.clone() })).await
-        }
         Err(failure) if failure.errcode == "M_TOO_LARGE" => {
             // An outdated list could bring back a link that has ended.
             let content = json!({"has_linked": true, "is_too_long": true});
@@ -326,7 +329,7 @@ fn merge(port: &Port, list: &List) -> Result {
     }
 
     if is_behind {
-        redactions::take_listed(port, &list.owed);
+        pages::mark_unread(port, list.pages);
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ use crate::inbound::refusals;
 use crate::keys::digest;
 use crate::links::Context;
 use crate::matrix::event::Event;
+use crate::owed::users::UserErasure;
 use crate::owed::{redactions, users};
 use crate::store::{Table, ordered};
 
@@ -23,6 +24,8 @@ struct Unplaced {
     room: String,
     event: String,
     sender: String,
+    /// Unix milliseconds.
+    time: Option<u64>,
 }
 
 fn of_user<'a>(cx: &'a Context, user: &str) -> Table<'a, Unplaced> {
@@ -48,8 +51,12 @@ pub(super) fn note(cx: &Context, survey: &Survey, event: &Event) {
         return;
     }
 
-    let row =
-        Unplaced { room: survey.matrix_room(cx), event: event.id.clone(), sender: event.sender.clone() };
+    let row = Unplaced {
+        room: survey.matrix_room(cx),
+        event: event.id.clone(),
+        sender: event.sender.clone(),
+        time: Some(event.time()),
+    };
     of_user(cx, &event.sender).put(&event.id, &row);
     users::note(cx, &event.sender);
 }
@@ -58,19 +65,23 @@ pub(crate) fn has_any(cx: &Context) -> bool {
     cx.table::<Unplaced>(UNPLACED).first().is_some()
 }
 
-pub(crate) async fn redact_of_user(cx: &Context, user: &str) -> Result {
-    redact(cx, of_user(cx, user)).await
+pub(crate) async fn redact_of_user(cx: &Context, user: &str, erasure: UserErasure) -> Result {
+    redact(cx, of_user(cx, user), Some(erasure)).await
 }
 
 /// An existing Matrix room keeps what its own users have written.
 pub(crate) async fn redact_with_room(cx: &Context) -> Result {
-    if cx.record().is_created { redact(cx, cx.table(UNPLACED)).await } else { Ok(()) }
+    if cx.record().is_created { redact(cx, cx.table(UNPLACED), None).await } else { Ok(()) }
 }
 
-async fn redact(cx: &Context, rows: Table<'_, Unplaced>) -> Result {
-    while let Some((key, Unplaced { room, event, sender })) = rows.first() {
-        redactions::redact(cx, &room, &event, &sender).await?;
-        rows.delete(&key);
+async fn redact(cx: &Context, rows: Table<'_, Unplaced>, only: Option<UserErasure>) -> Result {
+    let mut after = String::new();
+    while let Some((key, Unplaced { room, event, sender, time })) = rows.after(&after, 1).pop() {
+        if only.is_none_or(|it| it.covers(time)) {
+            redactions::redact(cx, &room, &event, &sender).await?;
+            rows.delete(&key);
+        }
+        after = key;
     }
     Ok(())
 }

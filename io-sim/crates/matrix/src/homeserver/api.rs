@@ -10,10 +10,15 @@ use crate::host::names;
 impl Homeserver {
     pub(super) fn execute(&mut self, request: &Request) -> Result<Value, Refusal> {
         let bot = names().bot();
+        let page = request.note_page();
         match request.clone() {
             Request::Ping => Ok(json!({})),
-            Request::GetNote => self.note.clone().ok_or(NOT_FOUND),
-            Request::SetNote { content } => Ok(self.note.insert(content).clone()),
+            Request::GetNote => self.notes.get(&None).cloned().ok_or(NOT_FOUND),
+            Request::GetState { .. } if page.is_some() => self.notes.get(&page).cloned().ok_or(NOT_FOUND),
+            Request::SetNote { content } => {
+                self.notes.insert(page, content);
+                Ok(json!({}))
+            }
             Request::Profile { user } => self.profile(&user),
             Request::Register { user } => {
                 self.users.insert(user).then(|| json!({})).ok_or((400, "M_USER_IN_USE"))

@@ -30,7 +30,8 @@ pub(crate) struct Homeserver {
     pub(crate) names: BTreeMap<String, String>,
     /// The events that a restore has lost.
     pub(crate) lost: Vec<rooms::Event>,
-    note: Option<Value>,
+    /// The account data by page. `None` is the list of links.
+    notes: BTreeMap<Option<u64>, Value>,
     users: BTreeSet<String>,
     aliases: BTreeMap<String, String>,
     /// The events of recent transaction ids. A restart forgets them.
@@ -52,7 +53,7 @@ pub(crate) struct Homeserver {
 pub(crate) struct Database {
     rooms: Rooms,
     names: BTreeMap<String, String>,
-    note: Option<Value>,
+    notes: BTreeMap<Option<u64>, Value>,
     users: BTreeSet<String>,
     aliases: BTreeMap<String, String>,
     unsent: VecDeque<usize>,
@@ -87,7 +88,7 @@ impl Homeserver {
 
     /// The list of links in the bot's account data.
     pub(crate) fn list(&self) -> Value {
-        let list = self.note.as_ref().and_then(|it| it["list"].as_str()).unwrap_or("null");
+        let list = self.notes.get(&None).and_then(|it| it["list"].as_str()).unwrap_or("null");
         serde_json::from_str(list).expect("it is JSON")
     }
 
@@ -95,7 +96,7 @@ impl Homeserver {
         Database {
             rooms: self.rooms.clone(),
             names: self.names.clone(),
-            note: self.note.clone(),
+            notes: self.notes.clone(),
             users: self.users.clone(),
             aliases: self.aliases.clone(),
             unsent: self.unsent.clone(),
@@ -112,7 +113,7 @@ impl Homeserver {
 
         self.rooms.put_back(older.rooms);
         self.names = older.names;
-        self.note = older.note;
+        self.notes = older.notes;
         self.users = older.users;
         self.aliases = older.aliases;
         self.unsent = older.unsent;
