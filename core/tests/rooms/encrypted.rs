@@ -1,8 +1,9 @@
 //! What the server enforces in end-to-end encrypted rooms.
 
 use serde_json::{Value, json};
+use tigerchat_core::chat::Limits;
 
-use super::{harness, restart_from_checkpoint, team};
+use super::{harness, harness_with, restart_from_checkpoint, team};
 use crate::support::gateway::Harness;
 use crate::support::users::User;
 
@@ -85,6 +86,16 @@ fn handshakes_displace_no_message_under_a_limit_of_bytes() {
 
     let last = ada.ok(harness, "publish", message);
     assert_eq!(ada.ok(harness, "room_info", info)["first"], last["seq"]);
+}
+
+#[test]
+fn an_encrypted_room_names_its_limit_by_number() {
+    for room_messages in [0, 3] {
+        let harness = &mut harness_with(Limits { room_messages, ..Limits::tiny() });
+        let (mut ada, _) = secret(harness);
+        let info = ada.ok(harness, "room_info", json!({"room": "secret"}));
+        assert_eq!(info["retain_messages"], room_messages.to_string());
+    }
 }
 
 #[test]

@@ -232,6 +232,8 @@ export interface RoomInfo extends Op, InboxFlags {
   /** In an encrypted room: its latest fence, and a time before which the user was never a member. */
   basis?: U64;
   first_joined?: U64;
+  /** In an encrypted room: the number of entries that an operator's rule keeps, or 0 without such a limit. */
+  retain_messages?: U64;
   /** This region has been removed from the global room. */
   detached?: boolean;
 }

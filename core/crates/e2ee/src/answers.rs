@@ -23,6 +23,7 @@ const PADDING: usize = 256;
 const BITMAP_BYTES: usize = WINDOW as usize / 8;
 const SIGNATURE_BYTES: usize = 64;
 pub(crate) const AUDIENCE_ID_BYTES: usize = 16;
+const MAY_EXPIRE: u8 = 1;
 const PURPOSE: &str = "resending";
 
 /// A handshake's data. `content` begins with the type, and `group_prefix` names the room.
@@ -68,6 +69,8 @@ pub struct Ask {
     /// An HPKE key that serves only this ask.
     pub key: Key,
     pub seqs: Spans,
+    /// The application has ordered it in a room near its limit by number, so its answers may expire entries.
+    pub may_expire: bool,
 }
 
 impl Ask {
@@ -79,6 +82,7 @@ impl Ask {
             bytes.extend(span.from.to_be_bytes());
             bytes.extend(span.to.to_be_bytes());
         }
+        bytes.extend(self.may_expire.then_some(MAY_EXPIRE));
         bytes
     }
 
@@ -89,7 +93,9 @@ impl Ask {
         for _ in 0..SPANS_MAX.min(rest.len() / size_of::<Span>()) {
             seqs.insert(Span { from: take_number(&mut rest)?, to: take_number(&mut rest)? });
         }
-        rest.is_empty().then_some(Self { key: *key, seqs })
+
+        let may_expire = rest == [MAY_EXPIRE];
+        (may_expire || rest.is_empty()).then_some(Self { key: *key, seqs, may_expire })
     }
 }
 

@@ -59,10 +59,17 @@ pub(super) fn info(
         page.put([chat.encryption(source, id, user).as_bytes(), &[]]);
     }
 
+    let mut numbers = [0; 2];
     if details.kind() == RoomKind::Direct {
         let users = chat.direct_users(source, id);
-        page.set_numbers([chat.deleted_users(source, id, &users).into(), 0]);
+        numbers[0] = chat.deleted_users(source, id, &users).into();
     }
+    if details.is_encrypted() {
+        let limit = chat.policy(id).most().filter(|_| !details.has(tables::IMMUTABLE));
+        // One more than the limit, because an older replica leaves this at zero.
+        numbers[1] = u64::from(limit.unwrap_or(0)) + 1;
+    }
+    page.set_numbers(numbers);
     page.finish(false);
 }
 

@@ -568,6 +568,9 @@ fn room_info<F: Fields + ?Sized>(
         out.flag("encrypted", true);
         out.big("basis", it.basis.get());
         out.big("first_joined", it.first_joined.get());
+        if let Some(limit) = head.thread[1].checked_sub(1) {
+            out.big("retain_messages", limit);
+        }
     }
     Ok(())
 }

@@ -30,7 +30,8 @@ impl<S: Suite> Scenario<S> {
     pub(crate) fn ask_without_right(&mut self, keys: &Keys, basis: u64) -> Option<()> {
         let mut crypto = self.suite.crypto();
         let seed = crypto.random();
-        let ask = Ask { key: crypto.encryption_key(&seed), seqs: Spans::between(0, u64::MAX) };
+        let ask =
+            Ask { key: crypto.encryption_key(&seed), seqs: Spans::between(0, u64::MAX), may_expire: false };
         self.ledger.asks_of_thieves.insert(ask.key, self.ledger.forks);
         self.send_signed(keys, basis, &ask.encode())
     }

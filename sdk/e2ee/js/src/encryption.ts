@@ -207,7 +207,7 @@ export class Encryption {
     await this.#port.run({ sync: [room, null] });
   }
 
-  /** Has the device ask for all texts of a room that it lacks. The event `imported` reports answers. */
+  /** Has the device ask for all texts of a room that it lacks. The event `imported` reports answers. At a limit by number, the ask and each answer expire the oldest entry. */
   async askAgain(room: string): Promise<void> {
     await this.#port.run({ ask_again: room });
   }

@@ -24,6 +24,7 @@ impl Encryption {
     }
 
     /// Has the device ask for all texts of a room that it lacks. [`Event::Imported`](crate::Event::Imported) reports answers.
+    /// In a room at a limit by number, the ask and each answer expire the oldest entry.
     pub async fn ask_again(&self, room: &str) -> Result<()> {
         self.run(Command::AskAgain(room.into())).await.map(drop)
     }

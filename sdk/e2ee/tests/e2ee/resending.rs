@@ -96,6 +96,66 @@ fn miss_many_authors(bed: &mut Bed<impl Suite>) -> Vec<usize> {
     authors
 }
 
+fn ask_again(bed: &mut Bed<impl Suite>) {
+    bed.run(BOB, Command::AskAgain(ROOM.into())).unwrap();
+    bed.settle();
+}
+
+/// bob is stopped, and has missed one message.
+fn miss_one(bed: &mut Bed<impl Suite>, text: &str) {
+    bed.run(ADA, Command::Send(Draft { room: ROOM.into(), ..Draft::default() })).unwrap();
+    lose_keys(bed, BOB);
+    bed.send(ADA, ROOM, text);
+}
+
+#[test]
+fn near_a_limit_by_number_a_device_asks_once_for_each_order() {
+    for names_limit in [true, false] {
+        let mut bed = team(ModelCrypto::new(1));
+        bed.intercept(move |server, _, user, call| {
+            let mut reply = server.call(user, call.method, &call.params)?;
+            if call.method == "room_info" && !names_limit {
+                reply.as_object_mut().unwrap().remove("retain_messages");
+            }
+            Ok(reply)
+        });
+        bed.room(ROOM).retain_entries = Some(20);
+        for _ in 0..20 {
+            bed.send(ADA, ROOM, "old");
+        }
+
+        for (orders, text) in ["one", "two"].into_iter().enumerate() {
+            miss_one(&mut bed, text);
+            bed.start(BOB);
+            bed.pass(DAY / 12);
+            assert_eq!(handshakes(&bed, ASK).len(), orders);
+
+            ask_again(&mut bed);
+            assert_eq!(bed.read(BOB, ROOM).last().unwrap(), text);
+        }
+    }
+}
+
+#[test]
+fn an_ask_without_an_order_is_answered_only_while_the_room_has_space() {
+    let mut bed = team(ModelCrypto::new(1));
+    bed.room(ROOM).retain_entries = Some(100);
+    miss_one(&mut bed, "missed");
+    bed.stop(ADA);
+    bed.start(BOB);
+    assert_eq!(handshakes(&bed, ASK).len(), 1);
+
+    // One entry is left for the commit that admits bob.
+    bed.room(ROOM).retain_entries = Some(bed.room(ROOM).head() + 1);
+    bed.start(ADA);
+    assert!(handshakes(&bed, ANSWER).is_empty());
+    assert_eq!(bed.room(ROOM).first, 1);
+
+    bed.room(ROOM).retain_entries = Some(100);
+    bed.pass(DAY / 12);
+    assert_eq!(bed.read(BOB, ROOM), ["missed"]);
+}
+
 #[test]
 fn many_authors_send_two_answers_in_a_room_at_its_limit_by_number() {
     for online in [AUTHORS, 1] {
@@ -105,6 +165,7 @@ fn many_authors_send_two_answers_in_a_room_at_its_limit_by_number() {
         bed.room(ROOM).retain_entries = Some(40);
 
         bed.start(BOB);
+        ask_again(&mut bed);
         authors[online..].iter().for_each(|it| bed.start(*it));
         assert_eq!(handshakes(&bed, ANSWER).len(), 2, "{online} online");
         assert!(bed.read(BOB, ROOM).len() >= 30);

@@ -49,7 +49,8 @@ impl Signer {
         let seed = crypto.random();
         self.send(
             bed,
-            &Ask { key: crypto.encryption_key(&seed), seqs: Spans::between(0, u64::MAX) }.encode(),
+            &Ask { key: crypto.encryption_key(&seed), seqs: Spans::between(0, u64::MAX), may_expire: false }
+                .encode(),
         );
     }
 

@@ -222,7 +222,6 @@ impl<C: Crypto> Room<C> {
         }
 
         self.expect(reply.number("head"));
-        self.note_length(&reply);
         if !self.is_located(cx) {
             self.locate(cx, &reply);
         } else if reply.list("messages").is_empty() {
@@ -259,10 +258,9 @@ impl<C: Crypto> Room<C> {
         self.reading.waiting.iter_mut().for_each(|it| it.1 = it.1.or(Some(head)));
         self.expect(self.reading.waiting.iter().filter_map(|it| it.1).fold(head, u64::max));
         if !self.may_be_foreign(cx) {
-            self.note_length(info);
             self.expire(cx, info.number("first"));
         }
-        self.note_retention(info.number("retain_bytes"));
+        self.note_retention(info, cx.now);
         self.end_import_at(head);
         if self.is_located(cx) && self.state.seq + 1 < info.number("first") {
             // A restored store may have sent some of what has expired.

@@ -10,7 +10,7 @@ use crate::crypto::Leaf;
 use crate::identity::Credential;
 
 /// A new group of this size fits the default rates of claims and handshakes.
-const DEVICES_MAX: usize = 1_000;
+pub(super) const DEVICES_MAX: usize = 1_000;
 
 pub(super) struct Candidate {
     pub(super) credential: Vec<u8>,

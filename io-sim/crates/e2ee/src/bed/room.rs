@@ -158,6 +158,7 @@ impl Room {
         info["role"] = member.role.into();
         info["encrypted"] = self.is_encrypted.into();
         info["retain_bytes"] = self.retain_bytes.to_string().into();
+        info["retain_messages"] = self.retain_entries.unwrap_or(0).to_string().into();
         info["basis"] = self.basis().to_string().into();
         info["first_joined"] = member.first_joined.to_string().into();
         info

@@ -35,6 +35,9 @@ struct Gaps {
     /// The entries that do, and are to be asked for.
     wanted: Spans,
     retries: u32,
+    /// The application has ordered the next ask.
+    #[serde(default)]
+    is_ordered: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -44,6 +47,8 @@ pub(super) struct OpenAsk {
     /// The texts that are missing, or that only their author's answer would verify.
     pub(super) seqs: Spans,
     is_sent: bool,
+    #[serde(default)]
+    may_expire: bool,
 }
 
 pub(super) struct Asking {
@@ -110,7 +115,7 @@ impl Asking {
         }
     }
 
-    fn open_ask(&mut self, crypto: &mut impl Crypto) {
+    fn open_ask(&mut self, crypto: &mut impl Crypto, may_expire: bool) {
         let mut seqs = std::mem::take(&mut self.gaps.wanted);
         if self.asks.len() >= ASKS_MAX {
             seqs.add_all(&self.asks.take(&|_| true).expect("there are some").seqs);
@@ -118,7 +123,7 @@ impl Asking {
         }
 
         let seed = crypto.random();
-        self.asks.push(OpenAsk { seed, key: crypto.encryption_key(&seed), seqs, is_sent: false });
+        self.asks.push(OpenAsk { seed, key: crypto.encryption_key(&seed), seqs, is_sent: false, may_expire });
         self.gaps.retries += 1;
     }
 }
@@ -135,7 +140,9 @@ impl<C: Crypto> Room<C> {
         self.drop_job(cx);
         self.resending.supplying.forget(&all);
         self.resending.asking.forget(&all);
-        *self.resending.asking.gaps = Gaps { joined: first_joined, ..Gaps::default() };
+
+        let is_ordered = self.resending.asking.gaps.is_ordered && !self.is_pinned();
+        *self.resending.asking.gaps = Gaps { joined: first_joined, is_ordered, ..Gaps::default() };
     }
 
     /// The cursor begins after this entry.
@@ -172,6 +179,8 @@ impl<C: Crypto> Room<C> {
 
     pub(crate) fn ask_again(&mut self, cx: &mut Context<C>, id: String) {
         self.resending.asking.doubt(&Spans::between(1, SEQ_MAX));
+        self.resending.asking.gaps.is_ordered = true;
+        self.resending.asking.has_asked_outside = false;
         self.resending.asking.due = None;
         self.sync(cx, id, None);
     }
@@ -180,8 +189,13 @@ impl<C: Crypto> Room<C> {
 impl<C: Crypto> Room<C> {
     pub(super) fn begin_asking(&mut self, cx: &mut Context<C>) -> Option<Job> {
         self.resending.asking.has_asked_outside &= !self.is_current();
+        let is_near_limit = self.is_near_limit();
+        let is_sendable = |ask: &OpenAsk| !ask.is_sent && (ask.may_expire || !is_near_limit);
+
         let Asking { gaps, asks, due, has_asked_outside } = &mut self.resending.asking;
-        let is_idle = gaps.doubted.is_empty() && gaps.wanted.is_empty() && asks.values().all(|it| it.is_sent);
+        let has_gaps = !gaps.doubted.is_empty() || !gaps.wanted.is_empty();
+        let may_open = gaps.is_ordered || (has_gaps && !is_near_limit);
+        let is_idle = !may_open && !asks.values().any(is_sendable);
         if is_idle || *has_asked_outside {
             *due = None;
             return None;
@@ -198,11 +212,15 @@ impl<C: Crypto> Room<C> {
             return Some(self.read_entries(cx, Job::new(Task::Survey, span)));
         }
 
-        if !asking.gaps.wanted.is_empty() {
-            asking.open_ask(&mut cx.crypto);
+        self.require_retention(cx)?;
+        let asking = &mut self.resending.asking;
+        asking.gaps.is_ordered = false;
+        if may_open && !asking.gaps.wanted.is_empty() {
+            asking.open_ask(&mut cx.crypto, is_near_limit);
         }
-        let (name, open) = self.resending.asking.asks.iter().find(|(_, it)| !it.is_sent)?;
-        let mut ask = Ask { key: open.key, seqs: open.seqs.clone() };
+
+        let (name, open) = self.resending.asking.asks.iter().find(|(_, it)| is_sendable(it))?;
+        let mut ask = Ask { key: open.key, seqs: open.seqs.clone(), may_expire: open.may_expire };
         ask.seqs.coarsen(SPANS_MAX);
         self.send_unfenced(cx, &self.sign(cx, &ask.encode()));
         Some(Job::new(Task::Ask(name.clone()), ask.seqs.top(WINDOW)?))

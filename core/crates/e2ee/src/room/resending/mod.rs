@@ -4,8 +4,8 @@
 
 mod asking;
 mod audiences;
-mod fullness;
 mod receiving;
+mod retention;
 mod supplying;
 
 use data_encoding::BASE64;
@@ -15,6 +15,7 @@ use self::asking::Asking;
 use self::audiences::Audiences;
 pub(super) use self::audiences::Recipients;
 use self::receiving::Arrival;
+use self::retention::Retention;
 use self::supplying::{Supply, Supplying};
 use super::Room;
 use crate::answers::{self, Answer, Ask};
@@ -88,6 +89,7 @@ pub(super) struct Resending {
     asking: Asking,
     arrivals: Table<Arrival>,
     supplying: Supplying,
+    retention: Option<Retention>,
     job: Option<Job>,
     resume_at: u64,
 }
@@ -100,6 +102,7 @@ impl Resending {
             asking: Asking::load(records, &prefix),
             arrivals: Table::load(records, format!("{prefix}arrival/")),
             supplying: Supplying::load(records, &prefix),
+            retention: None,
             job: None,
             resume_at: 0,
         }

@@ -10,7 +10,6 @@ use serde_json::Value;
 
 use super::asking::ASKS_MAX;
 use super::audiences::is_own;
-use super::fullness::Fullness;
 use super::{Excerpt, Job, PAUSE, Task, is_sibling};
 use crate::answers::{Answer, Ask, COPIES_MAX, WINDOW, encrypt_copies, encrypt_text};
 use crate::api::{Text, Write};
@@ -21,7 +20,7 @@ use crate::identity::Credential;
 use crate::json::Members as _;
 use crate::room::Room;
 use crate::spans::{Span, Spans};
-use crate::storage::{Records, Stored, Table};
+use crate::storage::{Records, Table};
 use crate::trust::Trust;
 use crate::{DAY, SECOND};
 
@@ -29,8 +28,6 @@ use crate::{DAY, SECOND};
 const REQUESTS_MAX: usize = 4 * ASKS_MAX;
 /// The answers to one user in a room within a day. They count against the supplier's stored bytes.
 const ANSWERS_MAX: u32 = 200;
-/// An answer takes at most this part of a room's `retain_bytes`, because shard release 3 counts it toward that limit.
-const RETENTION_SHARE: u64 = 8;
 /// Even in a full room, the authors answer an ask for this many entries.
 const SMALL_ASK: usize = 8;
 /// The time between the turns of two roles. It is longer than the pause between a device's answers.
@@ -57,7 +54,10 @@ struct Request {
     to_vouch: Spans,
     to_forward: Spans,
     #[serde(default)]
-    is_large: bool,
+    may_expire: bool,
+    /// One device forwards all that it can, because an answer from each author would expire too many entries.
+    #[serde(default)]
+    is_frugal: bool,
 }
 
 impl Request {
@@ -65,15 +65,10 @@ impl Request {
         Credential::parse(&self.asker).map_or("", |it| it.user)
     }
 
-    /// Whether one device forwards all that it can, because an answer from each author would expire too many entries.
-    fn is_frugal(&self, fullness: Fullness) -> bool {
-        self.is_large && fullness.is_full
-    }
-
-    fn role(&self, cx: &Context<impl Crypto>, fullness: Fullness) -> Role {
+    fn role(&self, cx: &Context<impl Crypto>) -> Role {
         if Credential::parse(&self.asker).is_some_and(|it| is_sibling(cx, it)) {
             Role::Sibling
-        } else if self.to_vouch.is_empty() || (self.is_frugal(fullness) && !self.to_forward.is_empty()) {
+        } else if self.to_vouch.is_empty() || (self.is_frugal && !self.to_forward.is_empty()) {
             Role::Forwarder
         } else {
             Role::Author
@@ -123,13 +118,10 @@ pub(super) struct Supplying {
     requests: Table<Request>,
     /// By the digest of the user.
     budgets: Table<Budget>,
-    fullness: Stored<Fullness>,
     turns: BTreeMap<String, Turn>,
     resume_at: u64,
     /// It has texts to supply, and waits for a comparison of the group with the members' devices.
     needs_comparison: bool,
-    /// The size of an answer that suits the room's retention. `None` until the room is described.
-    bytes_max: Option<usize>,
 }
 
 impl Supplying {
@@ -137,18 +129,15 @@ impl Supplying {
         Self {
             requests: Table::load(records, format!("{prefix}request/")),
             budgets: Table::load(records, format!("{prefix}budget/")),
-            fullness: Stored::load(records, format!("{prefix}fullness")),
             turns: BTreeMap::new(),
             resume_at: 0,
             needs_comparison: false,
-            bytes_max: None,
         }
     }
 
     pub(super) fn save(&mut self, writes: &mut Vec<Write>) {
         self.requests.save(writes);
         self.budgets.save(writes);
-        self.fullness.save(writes);
     }
 
     pub(super) fn pause_until(&mut self, time: u64) {
@@ -217,19 +206,15 @@ impl<C: Crypto> Room<C> {
             return;
         }
 
-        let is_large = seqs.numbers().nth(SMALL_ASK).is_some();
-        if is_large {
-            // A subscription does not show that the room has become full, so it is described before the first answer.
-            supplying.bytes_max = None;
-        }
-
+        let is_frugal = ask.may_expire && seqs.numbers().nth(SMALL_ASK).is_some();
         let request = Request {
             asker,
             key: ask.key,
             seq: self.state.seq,
             to_vouch: seqs.clone(),
             to_forward: seqs,
-            is_large,
+            may_expire: ask.may_expire,
+            is_frugal,
         };
         let of_user = || supplying.requests.iter().filter(|(_, it)| it.user() == request.user());
         if of_user().count() >= REQUESTS_MAX {
@@ -260,8 +245,8 @@ impl<C: Crypto> Room<C> {
             let request = &supplying.requests[&name];
             let is_by_asker =
                 Credential::parse(&request.asker).is_some_and(|it| it.identity == signer.identity);
-            let role = request.role(cx, *supplying.fullness);
-            let suffices = role != Role::Sibling && request.is_frugal(*supplying.fullness);
+            let role = request.role(cx);
+            let suffices = role != Role::Sibling && request.is_frugal;
             let vouches = suffices || is_by_asker || (answer.is_by_author && is_sibling(cx, signer));
 
             // Another device is doing the same work, and will probably continue.
@@ -278,28 +263,6 @@ impl<C: Crypto> Room<C> {
 
 /// This device's answers.
 impl<C: Crypto> Room<C> {
-    pub(in crate::room) fn note_retention(&mut self, retain_bytes: u64) {
-        let share = usize::try_from(retain_bytes / RETENTION_SHARE).ok().filter(|it| *it > 0);
-        self.resending.supplying.bytes_max = Some(share.unwrap_or(PART_BYTES));
-    }
-
-    /// Takes a description or a page, before its expiry is applied.
-    pub(in crate::room) fn note_length(&mut self, reply: &Value) {
-        let supplying = &mut self.resending.supplying;
-        let kept = Span { from: reply.number("first"), to: reply.number("head") };
-        let fullness = supplying.fullness.after(self.state.first, kept);
-        if fullness.is_full && !supplying.fullness.is_full {
-            supplying.turns.clear();
-        }
-        if fullness != *supplying.fullness {
-            *supplying.fullness = fullness;
-        }
-    }
-
-    pub(in crate::room) fn forget_retention(&mut self) {
-        self.resending.supplying.bytes_max = None;
-    }
-
     pub(in crate::room) fn must_compare_to_supply(&self, now: u64) -> bool {
         self.resending.supplying.needs_comparison && !self.may_encrypt(now)
     }
@@ -313,17 +276,25 @@ impl<C: Crypto> Room<C> {
         let names = Vec::from_iter(self.resending.supplying.requests.keys().cloned());
         let name = names.into_iter().find(|it| self.has_turn(cx, it))?;
         let request = &self.resending.supplying.requests[&name];
-        let span = request.left(request.role(cx, *self.resending.supplying.fullness)).top(WINDOW)?;
+        let span = request.left(request.role(cx)).top(WINDOW)?;
         Some(self.read_stored(cx, Job::new(Task::Select(name), span)))
     }
 
+    fn lacks_space_for(&self, request: &Request) -> bool {
+        !request.may_expire && self.is_near_limit()
+    }
+
     fn has_turn(&mut self, cx: &mut Context<C>, name: &str) -> bool {
+        if self.lacks_space_for(&self.resending.supplying.requests[name]) {
+            return false;
+        }
+
         let supplying = &mut self.resending.supplying;
         let request = &supplying.requests[name];
         let time = match supplying.turns.get(name) {
             Some(Turn::After(basis)) if *basis == self.state.basis => return false,
             Some(Turn::At(time)) => *time,
-            _ => match request.role(cx, *supplying.fullness) {
+            _ => match request.role(cx) {
                 Role::Sibling => cx.within(TURN / 2),
                 Role::Author => cx.within(TURN / 2) + TURN,
                 Role::Forwarder => cx.within(SPREAD_PER_READER * (1 + self.readers.len() as u64)) + TURN,
@@ -348,7 +319,7 @@ impl<C: Crypto> Room<C> {
         stored: &[Text],
     ) -> Option<Job> {
         let request = self.resending.supplying.requests.get(&name)?;
-        let role = request.role(cx, *self.resending.supplying.fullness);
+        let role = request.role(cx);
         let is_offered = |text: &&Text| match role {
             Role::Sibling => true,
             Role::Author => is_own(cx, text),
@@ -380,10 +351,7 @@ impl<C: Crypto> Room<C> {
         }
 
         self.admit_asker(cx, &supply.request)?;
-        if self.resending.supplying.bytes_max.is_none() {
-            self.refresh(cx);
-            return None;
-        }
+        self.require_retention(cx)?;
 
         let span = Span { from: supply.texts.first()?.seq, to: supply.texts.last()?.seq };
         Some(self.read_entries(cx, Job::new(Task::Encrypt(supply), span)))
@@ -391,7 +359,8 @@ impl<C: Crypto> Room<C> {
 
     /// The key of a request whose asker may be answered now. Otherwise the request waits for what is lacking.
     fn admit_asker(&mut self, cx: &mut Context<C>, name: &str) -> Option<Key> {
-        let request = self.resending.supplying.requests.get(name)?.clone();
+        let request =
+            self.resending.supplying.requests.get(name).filter(|it| !self.lacks_space_for(it))?.clone();
         let asker = Credential::parse(&request.asker)?;
         let is_in_group = self.leaves(&mut cx.crypto).iter().any(|it| it.credential == request.asker);
 
@@ -425,7 +394,8 @@ impl<C: Crypto> Room<C> {
             copy.filter(|it| size_of::<u16>() + it.len() <= COPIES_MAX).map(|it| copies.push(it)).is_some()
         });
 
-        let bytes_max = cx.options.part_bytes.unwrap_or(PART_BYTES).min(self.resending.supplying.bytes_max?);
+        let bytes_max =
+            cx.options.part_bytes.unwrap_or(PART_BYTES).min(self.resending.retention?.answer_bytes_max());
         let mut count = count_fitting(copies.iter().map(|it| size_of::<u16>() + it.len()));
         while count > 0 {
             supply.keep_newest(count);
