@@ -67,6 +67,7 @@ causes! {
     RoomsBehind = 20035, "rooms_behind", "these rooms cannot be read to their heads now";
     BackupPaused = 20036, "backup_paused", "a revoked device knows the recovery key: start a new identity, or enable the backup and accept that";
     HistoryUnsaved = 20037, "history_unsaved", "the backup or a linked device still lacks texts of this store: sync the history, or log out and discard it";
+    RoomUnproven = 20038, "room_unproven", "the message was written in another cluster, and this room may have other readers: check them, and send it again";
     IdentityUnknown = 20040, "identity_unknown", "this device has not seen that identity of the user, or it is the device's own";
 }
 

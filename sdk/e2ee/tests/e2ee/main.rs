@@ -5,6 +5,7 @@ mod authors;
 mod bed;
 mod claims;
 mod client;
+mod destinations;
 mod devices;
 mod files;
 mod golden;

@@ -117,6 +117,11 @@ impl Account {
         *self.stored = Registration { revocations, partly_announced, siblings, ..Registration::default() };
     }
 
+    /// The last cluster in which the device has registered.
+    pub(crate) fn cluster(&self) -> &str {
+        &self.stored.cluster
+    }
+
     pub(crate) fn save(&mut self, writes: &mut Vec<Write>) {
         self.stored.save(writes);
     }

@@ -73,7 +73,8 @@ impl<C: Crypto> Device<C> {
         match command {
             Command::Send(draft) => self.on_command(id, Command::SendWith(draft, SendOptions::default())),
             Command::SendWith(draft, options) => {
-                self.with_room(&draft.room.clone(), |room, cx| room.queue(cx, id, draft, options));
+                let cluster = self.account.cluster().to_owned();
+                self.with_room(&draft.room.clone(), |room, cx| room.queue(cx, id, draft, options, &cluster));
             }
             Command::Cursor(room) => cx.done(id, Ok(self.rooms.get(&room).map_or(0, Room::cursor).into())),
             Command::Describe | Command::Ready => self.describe(id, false),

@@ -4,6 +4,7 @@
 
 mod announcements;
 mod commits;
+mod destination;
 mod entries;
 mod groups;
 mod hiding;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Room;
+use super::destination::Destination;
 use super::entries::{Content, is_body};
 use super::resending::Recipients;
 use crate::api::{Draft, Event};
@@ -28,6 +29,8 @@ pub(super) struct Item {
     pub(super) options: SendOptions,
     /// The epoch of the room that it is for, or zero for whichever has the name.
     pub(super) epoch: u64,
+    #[serde(default)]
+    destination: Destination,
     /// The members of its command, once it is encrypted.
     pub(super) call: Option<Value>,
     /// Whom its ciphertext is for.
@@ -95,7 +98,14 @@ impl<C: Crypto> Room<C> {
         self.outbox.values().map(Item::queued)
     }
 
-    pub(crate) fn queue(&mut self, cx: &mut Context<C>, id: String, draft: Draft, options: SendOptions) {
+    pub(crate) fn queue(
+        &mut self,
+        cx: &mut Context<C>,
+        id: String,
+        draft: Draft,
+        options: SendOptions,
+        registered_in: &str,
+    ) {
         if let Some(item) = self.outbox.values().find(|it| it.id == id) {
             cx.emit(item.queued());
         } else if !draft.body.as_deref().is_none_or(is_body) {
@@ -103,11 +113,20 @@ impl<C: Crypto> Room<C> {
         } else if self.outbox.len() >= DRAFTS_MAX {
             cx.done(id, Err(Cause::OutboxFull.into()));
         } else {
+            let destination = self.destination(cx, registered_in);
             let epoch = if self.state.is_out || draft.body.is_none() { 0 } else { self.state.epoch };
             if epoch == 0 {
                 self.refresh(cx);
             }
-            let item = Item { id, draft, options, epoch, call: None, recipients: Recipients::default() };
+            let item = Item {
+                id,
+                draft,
+                options,
+                epoch,
+                destination,
+                call: None,
+                recipients: Recipients::default(),
+            };
             cx.emit(item.queued());
             self.outbox.push(item);
         }
@@ -133,6 +152,12 @@ impl<C: Crypto> Room<C> {
 
         let key = item.key(basis);
         let binding = binding(item.kind(), parent, basis, &entry_key(&key));
+        let destination = item.destination.clone();
+        let recipients = self.recipients(&mut cx.crypto);
+        if !self.is_destination(cx, &destination, &recipients) {
+            return self.finish_draft(cx, Err(Cause::RoomUnproven.into()));
+        }
+
         let Some(message) =
             self.group(&mut cx.crypto).and_then(|it| it.encrypt(&cx.keys.seed, &binding, body.as_bytes()))
         else {
@@ -147,7 +172,6 @@ impl<C: Crypto> Room<C> {
         }
         mentions.into_iter().for_each(|users| call["mentions"] = users.into());
         attachments.into_iter().for_each(|ids| call["attachments"] = ids.into());
-        let recipients = self.recipients(&mut cx.crypto);
         let item = self.outbox.first_mut().expect("it was just read");
         item.recipients = recipients;
         (item.epoch, item.call) = (epoch, Some(call));

@@ -303,7 +303,7 @@ impl<C: Crypto> Room<C> {
             self.miss_commit(cx, None);
             self.forget_group(cx);
             // Otherwise the cursor's entry may merely have expired.
-            if next <= self.state.seq || next > first {
+            if next <= self.state.seq || next > first || cx.unproven_clusters.contains_key(&cx.cluster) {
                 self.discard_ciphertext(cx);
             }
             self.skip_to(cx, last);
