@@ -26,6 +26,13 @@ before(() => {
   }
 });
 
+test("the pack has a license text for each crate in its module", () => {
+  const read = (name) => readFileSync(join(folder, "node_modules/tigerchat-e2ee/wasm", name), "utf8");
+  const licenses = read("LICENSES.txt");
+  for (const crate of read("DEPENDENCIES.txt").trim().split("\n")) assert(licenses.includes(crate), crate);
+  for (const text of ["Mozilla Public License Version 2.0", "Copyright (c) OpenMLS Authors", "Redistributions in binary form"]) assert(licenses.includes(text), text);
+});
+
 test("the README's example runs, and runs again", () => {
   const [, example] = /```js\n(.*?)```/s.exec(readFileSync(join(folder, "node_modules/tigerchat-e2ee/README.md"), "utf8"));
   writeFileSync(join(folder, "chat.mjs"), example.replace("ws://127.0.0.1:7878", server.url));
