@@ -318,7 +318,8 @@ impl<C: Crypto> Room<C> {
     fn skip_to(&mut self, cx: &mut Context<C>, seq: u64) {
         self.state.seq = seq;
         if self.reading.fence != self.state.basis {
-            self.pass_fence(cx, if self.reading.fence <= seq { self.reading.fence } else { 0 });
+            // The first basis is the room's creation, which is not read as a fence.
+            self.pass_fence(cx, if self.reading.fence <= seq.max(1) { self.reading.fence } else { 0 });
         }
     }
 
