@@ -996,6 +996,9 @@ pub struct RoomDetails {
     pub basis: Option<u64>,
     #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
     pub first_joined: Option<u64>,
+    /// In an encrypted room, the number of entries that an operator's rule keeps, or 0 without such a limit.
+    #[serde(deserialize_with = "tigerchat_protocol::client::json::optional_number")]
+    pub retain_messages: Option<u64>,
     /// The number of a direct room's users who have been deleted.
     pub deleted_users: Option<u32>,
     /// `mentions` or `none`. Absent if the room notifies of all messages.

@@ -992,6 +992,8 @@ pub struct RoomDetails {
     pub basis: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "27")]
     pub first_joined: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "28")]
+    pub retain_messages: ::core::option::Option<u64>,
     #[prost(uint32, optional, tag = "70")]
     pub deleted_users: ::core::option::Option<u32>,
     #[prost(string, optional, tag = "60")]
@@ -2084,7 +2086,7 @@ target!(Commit: seq epoch op shard index time chain duplicate);
 target!(RoomHead: epoch head chain op shard);
 target!(CreatedRoom: room epoch head op shard);
 target!(DeletedRoom: room epoch op shard duplicate);
-target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard mentions hidden silenced region home peers detached encrypted basis first_joined deleted_users notify first_mention);
+target!(RoomDetails: kind title meta slow_mode retain_bytes retain_until_read immutable epoch first head role muted muted_until read unread op shard mentions hidden silenced region home peers detached encrypted basis first_joined retain_messages deleted_users notify first_mention);
 target!(MemberPage: members more count op shard);
 target!(Member: user role muted muted_until read);
 target!(Inbox: rooms unread more before op shard partial ops mentions);

@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde_json::{Value, json};
 use tigerchat_e2ee_core::crypto::Crypto;
 use tigerchat_e2ee_core::{
-    Call, Cause, Command, Device, Event, Failure, Input, Options, Output, Read, Records, Text, Write,
+    Call, Cause, Command, Device, Event, Input, Options, Output, Read, Records, Text, Write,
 };
 
 use crate::absences::Absences;
@@ -75,11 +75,6 @@ impl Store {
     pub(crate) fn room_state(&self) -> Value {
         let key = self.records.keys().rfind(|it| it.starts_with("room/") && it.ends_with("/state"));
         key.map(|it| self.json(it)).unwrap_or_default()
-    }
-
-    /// Only "once a store has met a cluster that lacked its device": see `docs/clients/encryption/store.md`.
-    pub(crate) fn may_refuse_draft(&self, error: &Failure) -> bool {
-        error.is(Cause::RoomUnproven) && self.records.keys().any(|it| it.starts_with("unproven/"))
     }
 
     pub(crate) fn has_joined_group(&self) -> bool {

@@ -378,9 +378,7 @@ impl<S: Suite> Scenario<S> {
             {
                 self.count("revocations that an older store has forgotten");
             }
-            (_, Err(error)) if self.ledger.forks > 0 && host.store.may_refuse_draft(&error) => {
-                self.count("drafts for unproven rooms");
-            }
+            (Some(Command::Send(_)), Err(error)) if self.ledger.excuses_unsent(host, &error) => {}
             (Some(Command::Link(_)), Ok(_)) => self.count("links"),
             // A crash has repeated the command after the revocation.
             (Some(Command::Link(_)), Err(error))

@@ -645,6 +645,8 @@ type RoomDetails struct {
 	// In an encrypted room, its latest fence, and a time before which the user was never a member.
 	Basis       *uint64 `json:"basis,string,omitzero"`
 	FirstJoined *uint64 `json:"first_joined,string,omitzero"`
+	// In an encrypted room, the number of entries that an operator's rule keeps, or 0 without such a limit.
+	RetainMessages *uint64 `json:"retain_messages,string,omitzero"`
 	// The number of a direct room's users who have been deleted.
 	DeletedUsers *uint32 `json:"deleted_users,omitzero"`
 	// `mentions` or `none`. Absent if the room notifies of all messages.

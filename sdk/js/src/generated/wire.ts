@@ -716,6 +716,8 @@ export interface RoomDetails {
   /** In an encrypted room, its latest fence, and a time before which the user was never a member. */
   basis?: U64;
   first_joined?: U64;
+  /** In an encrypted room, the number of entries that an operator's rule keeps, or 0 without such a limit. */
+  retain_messages?: U64;
   /** The number of a direct room's users who have been deleted. */
   deleted_users?: number;
   /** `mentions` or `none`. Absent if the room notifies of all messages. */

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use tigerchat_e2ee_core::Text;
 use tigerchat_e2ee_core::crypto::Crypto;
+use tigerchat_e2ee_core::{Cause, Failure, Text};
 
 use super::entitlement::was_member;
 use super::{Drafted, Ledger, Verdict, number_of, require};
@@ -68,6 +68,12 @@ pub(crate) fn check_ready(host: &Host<impl Crypto>) -> Verdict {
 }
 
 impl Ledger {
+    /// A device cannot tell a fork that has lost it from another deployment.
+    pub(crate) fn excuses_unsent(&self, host: &Host<impl Crypto>, error: &Failure) -> bool {
+        let was_lost = self.forks > 0 && host.store.records.keys().any(|it| it.starts_with("unproven/"));
+        self.excuses((was_lost && error.is(Cause::RoomUnproven)).then_some("device-withholds-draft"))
+    }
+
     pub(super) fn check_once(&self, host: &Host<impl Crypto>, text: &Text) -> Verdict {
         let twin = host
             .store
