@@ -1,7 +1,7 @@
 //! Texts that are hidden or locked, and their return. ada is stopped meanwhile, so that she cannot supply them again.
 
 use serde_json::json;
-use tigerchat_e2ee::{Cause, Command, Draft, Event};
+use tigerchat_e2ee::{Cause, Command, Draft, Event, Failure};
 use tigerchat_e2ee_scenarios::ModelCrypto;
 use tigerchat_e2ee_scenarios::bed::{Server, refusal};
 
@@ -94,6 +94,34 @@ fn a_room_that_is_missing_or_deleted_is_hidden_until_a_restore() {
 
     bed.restore(&complete);
     assert_eq!(bed.read(BOB, ROOM), ["precious"]);
+}
+
+#[test]
+fn texts_arrive_and_expire_after_a_restore_between_a_rooms_description_and_its_first_page() {
+    let mut bed = team_with_text();
+    let kept = bed.send(BOB, ROOM, "kept");
+    let backup = bed.server.clone();
+    let mut options = bed.apps[BOB].options.clone();
+    options.recovery_key = Some(bed.recovery_key(BOB));
+    bed.stop(BOB);
+    outgrow_and_expire(&mut bed);
+
+    bed.intercept(|server, _, user, call| match call.method {
+        "history" => Err(json!(Failure::from(Cause::Unanswered))),
+        method => server.call(user, method, &call.params),
+    });
+    let phone = bed.add_with("bob", options);
+    bed.stop(phone);
+    bed.stop_intercepting();
+
+    bed.restore(&backup);
+    bed.start(phone);
+    bed.start(BOB);
+    assert_eq!(bed.read(phone, ROOM), ["precious", "kept"]);
+
+    bed.room(ROOM).first = kept;
+    bed.run(phone, Command::Sync(ROOM.into(), None)).unwrap();
+    assert_eq!(bed.read(phone, ROOM), ["kept"]);
 }
 
 /// Gives the room a longer log than bob has read, of which only the last entry is kept.

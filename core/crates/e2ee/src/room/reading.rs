@@ -282,6 +282,10 @@ impl<C: Crypto> Room<C> {
             self.detach_texts();
         }
 
+        // A restore can undo retention, even between the room's first description and its first page.
+        let has_regained_entries = first < self.state.first;
+        self.state.first = self.state.first.min(first);
+
         self.begin_review();
         if std::mem::replace(&mut self.state.cluster, cx.cluster.clone()).is_empty() {
             if next > 1 {
@@ -293,8 +297,7 @@ impl<C: Crypto> Room<C> {
             return self.skip_to(cx, last);
         }
         self.repeat_asks(cx);
-        if first < self.state.first {
-            self.state.first = first;
+        if has_regained_entries {
             self.doubt_texts();
         }
         let forked_at = self.state.forked_at.unwrap_or(u64::MAX).min(self.state.seq).min(next);
