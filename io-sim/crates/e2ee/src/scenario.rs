@@ -208,7 +208,7 @@ impl<S: Suite> Scenario<S> {
             })
             .and(Ok(false));
         }
-        if self.phase == Phase::Reading && self.now < self.due && self.awaits_answers() {
+        if self.phase == Phase::Reading && self.now < self.due && self.poll_answers() {
             return Ok(false);
         }
 
@@ -253,14 +253,20 @@ impl<S: Suite> Scenario<S> {
         Ok(false)
     }
 
-    fn awaits_answers(&self) -> bool {
+    /// Returns whether a text is still owed. Copies are asked for last, so that this masks no missing ask.
+    fn poll_answers(&mut self) -> bool {
         let log = &self.backend.log;
-        self.ledger.awaits_answers(&delivery::Audit {
-            hosts: &self.hosts,
-            members: &self.members,
-            seen: log,
-            current: log,
-        })
+        let audit = delivery::Audit { hosts: &self.hosts, members: &self.members, seen: log, current: log };
+        let owed = self.ledger.owed(&audit);
+
+        if owed.iter().all(|it| it.needs_copy)
+            && let Some(next) = owed.iter().find(|it| !self.ledger.asked_again.contains(it))
+        {
+            self.ledger.asked_again.extend(owed.iter().filter(|it| it.host == next.host));
+            self.ledger.exceptions().push("device-asks-again-for-copy");
+            self.command(next.host, Command::AskAgain(self.backend.room.clone()));
+        }
+        !owed.is_empty()
     }
 
     /// The host may crash before or after it has stored the writes.

@@ -3,10 +3,11 @@
 use data_encoding::BASE64;
 use serde_json::json;
 use tigerchat_e2ee_core::envelope::{ANSWER, ASK};
-use tigerchat_e2ee_core::{BODY_MAX, Command, Draft, Options};
+use tigerchat_e2ee_core::{BODY_MAX, Command, Draft, HistoryCommand, Options};
 use tigerchat_e2ee_scenarios::{ModelCrypto, Suite};
 
 use crate::bed::{ADA, BOB, Bed, OpenMls, ROOM, team};
+use crate::history::{recover, run};
 
 pub(crate) const CY: usize = 2;
 pub(crate) const DAY: u64 = 86_400_000;
@@ -220,6 +221,53 @@ fn an_invited_user_is_named_as_left_out_and_reads_after_the_first_login() {
 
     bed.start(ADA);
     assert_eq!(bed.read(CY, ROOM), ["welcome"]);
+}
+
+/// Leaves only a new device of bob running, which has all its texts from the backup.
+fn replace_bob(bed: &mut Bed<impl Suite>) {
+    run(bed, BOB, HistoryCommand::EnableBackup { accept_revoked: false }).unwrap();
+    recover(bed);
+}
+
+/// The texts that a device gets back after it has lost them all.
+fn regained_texts(bed: &mut Bed<impl Suite>, app: usize) -> Vec<String> {
+    bed.apps[app].store.texts.clear();
+    bed.start(app);
+    bed.run(app, Command::Send(Draft { room: ROOM.into(), ..Draft::default() })).unwrap();
+    bed.run(app, Command::AskAgain(ROOM.into())).unwrap();
+    bed.read(app, ROOM)
+}
+
+#[test]
+fn a_text_from_a_backup_is_supplied_to_the_same_group_and_to_its_author() {
+    let mut bed = team(ModelCrypto::new(1));
+    bed.send(ADA, ROOM, "for two");
+    bed.backend("member_set", json!({"room": ROOM, "user": "cy", "role": "member"}));
+    // cy then asks for the earlier message too.
+    bed.room(ROOM).members.get_mut("cy").unwrap().first_joined = 0;
+    bed.add("cy");
+    bed.send(BOB, ROOM, "for three");
+    replace_bob(&mut bed);
+
+    assert_eq!(regained_texts(&mut bed, CY), ["for three"]);
+    assert_eq!(regained_texts(&mut bed, ADA), ["for two", "for three"]);
+}
+
+#[test]
+fn the_authors_next_device_supplies_the_one_member_who_was_left_out() {
+    let mut bed = team(ModelCrypto::new(1));
+    bed.send(BOB, ROOM, "before the invitation");
+    bed.backend("member_set", json!({"room": ROOM, "user": "cy", "role": "member"}));
+    bed.send(BOB, ROOM, "welcome");
+    replace_bob(&mut bed);
+
+    let cy = bed.add("cy");
+    assert_eq!(bed.read(cy, ROOM), ["welcome"]);
+
+    bed.backend("member_set", json!({"room": ROOM, "user": "dee", "role": "member"}));
+    bed.room(ROOM).members.get_mut("dee").unwrap().first_joined = 0;
+    let dee = bed.add("dee");
+    assert!(regained_texts(&mut bed, dee).is_empty());
 }
 
 #[test]

@@ -28,7 +28,7 @@ impl Kept<'_> {
         host.store.texts.get(&self.point.seq).is_some_and(|it| it.body == self.drafted.draft.body)
     }
 
-    /// Another user's device knows whom the message was for only if it has sent or decrypted the message itself.
+    /// Another user's device knows whom the message was for if it has sent or decrypted the message itself.
     fn can_supply(&self, supplier: &Host<impl Crypto>, user: &str) -> bool {
         let knows = match supplier.store.sources.get(self.time) {
             Some(Source::Sent) => true,
@@ -37,6 +37,33 @@ impl Kept<'_> {
         };
         supplier.is_live() && self.is_held_by(supplier) && (knows || supplier.user == user)
     }
+
+    /// Whether the supplier's text shows that it was for the user, however the supplier has got it.
+    fn can_supply_copy(&self, supplier: &Host<impl Crypto>, user: &str) -> bool {
+        if !supplier.is_live() || supplier.options.without_resending || !self.is_held_by(supplier) {
+            return false;
+        }
+
+        let store = &supplier.store;
+        let text = &store.texts[&self.point.seq];
+        let is_direct = |it: &&Text| store.sources.get(&it.time).is_some_and(|it| *it != Source::Copied);
+        let knows_group = |id| store.texts.values().filter(is_direct).any(|it| it.audiences.contains(id));
+        let knows = if self.drafted.left_out.iter().any(|it| it == user) {
+            self.drafted.left_out.len() == 1 && supplier.user == text.author && text.audiences.len() > 1
+        } else {
+            text.author == user || text.audiences.first().is_some_and(knows_group)
+        };
+        knows && text.forwarded_by.is_none()
+    }
+}
+
+/// A text that a device lacks, and that another must supply.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Owed {
+    pub(crate) host: usize,
+    seq: u64,
+    /// Its suppliers have only copies, which may have arrived after the ask.
+    pub(crate) needs_copy: bool,
 }
 
 /// The end of a scenario.
@@ -55,7 +82,7 @@ impl<C: Crypto> Audit<'_, C> {
     }
 
     fn supplier(&self, user: &str, message: &Kept<'_>) -> Option<&Host<C>> {
-        self.hosts.iter().find(|it| message.can_supply(it, user))
+        self.hosts.iter().find(|it| message.can_supply(it, user) || message.can_supply_copy(it, user))
     }
 }
 
@@ -94,14 +121,18 @@ impl Ledger {
         })
     }
 
-    /// Whether some device lacks a text that another must supply.
-    pub(crate) fn awaits_answers(&self, audit: &Audit<'_, impl Crypto>) -> bool {
-        self.kept(audit.current).any(|message| {
-            let mut lacking = audit.hosts.iter().filter(|it| it.is_live() && !message.is_held_by(it));
-            lacking.any(|it| {
-                audit.supplier(&it.user, &message).is_some() && audit.is_entitled(&it.user, &message)
-            })
-        })
+    pub(crate) fn owed(&self, audit: &Audit<'_, impl Crypto>) -> Vec<Owed> {
+        let mut owed = Vec::new();
+        for message in self.kept(audit.current) {
+            let hosts = audit.hosts.iter().enumerate();
+            for (host, Host { user, .. }) in hosts.filter(|(_, it)| it.is_live() && !message.is_held_by(it)) {
+                if audit.supplier(user, &message).is_some() && audit.is_entitled(user, &message) {
+                    let needs_copy = !audit.hosts.iter().any(|it| message.can_supply(it, user));
+                    owed.push(Owed { host, seq: message.point.seq, needs_copy });
+                }
+            }
+        }
+        owed
     }
 
     /// Returns the number of required deliveries.

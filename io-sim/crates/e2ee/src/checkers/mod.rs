@@ -81,6 +81,8 @@ pub(crate) struct Ledger {
     /// The ciphertext of each key.
     generations: BTreeMap<String, Vec<u8>>,
     thefts: Vec<Theft>,
+    /// The texts for which the application has asked again.
+    pub(crate) asked_again: Vec<delivery::Owed>,
     /// The key of each ask of a revoked device or an impostor, with the number of forks before it.
     pub(crate) asks_of_thieves: BTreeMap<Key, usize>,
 }

@@ -1,7 +1,7 @@
 //! The record of whom each text was meant for.
 //!
-//! Invariant: a text names its audiences by the digests of their members, and only this device's own groups and lists define
-//! a digest. So no restore, import or reply of the server changes whom a text was for.
+//! Invariant: a text names its audiences by the digests of their members, and this device computes each digest that it
+//! relies on. So no restore, import or reply of the server changes whom a text was for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,6 +45,15 @@ pub(super) struct Audiences {
     listed: Vec<String>,
 }
 
+fn id_of(names: &BTreeSet<String>) -> String {
+    let digests = Vec::from_iter(names.iter().flat_map(|it| digest(it.as_bytes())));
+    hex(&digest(&digests)[..AUDIENCE_ID_BYTES])
+}
+
+fn left_out_name(user: &str) -> String {
+    format!(" {user}")
+}
+
 impl Audiences {
     pub(super) fn load(records: &mut Records, prefix: &str) -> Self {
         let names = Stored::<Vec<String>>::load(records, format!("{prefix}names"));
@@ -65,9 +74,7 @@ impl Audiences {
 
     /// Returns the id of the audience with these names.
     fn record(&mut self, names: &BTreeSet<String>, seq: u64) -> String {
-        let id =
-            hex(&digest(&Vec::from_iter(names.iter().flat_map(|it| digest(it.as_bytes()))))
-                [..AUDIENCE_ID_BYTES]);
+        let id = id_of(names);
         if self.is_leased(&id, seq) {
             return id;
         }
@@ -108,7 +115,14 @@ impl Audiences {
             }
         }
 
+        let left_out_alone = id_of(&BTreeSet::from([left_out_name(asker.user)]));
         texts.retain(|text| {
+            // These two need no record, which a device may lack for a copied text.
+            let is_by_asker = text.author == asker.user && text.identity.as_ref() == Some(&identity);
+            if is_by_asker || (text.audiences.contains(&left_out_alone) && is_own(cx, text)) {
+                return true;
+            }
+
             let has = |indices: &Spans| {
                 let mut audiences = text.audiences.iter().filter_map(|id| self.by_id.get(id));
                 audiences.any(|it| indices.numbers().any(|index| it.members.contains(index)))
@@ -147,6 +161,13 @@ impl<C: Crypto> Room<C> {
         self.resending.audiences.of_group.insert(audience)
     }
 
+    /// Copied texts may name the present group before this device has read a message in it.
+    pub(super) fn record_group_audience(&mut self, crypto: &mut C) {
+        if self.is_current() && self.group(crypto).is_some() {
+            self.group_audience(crypto);
+        }
+    }
+
     /// The audiences of a text that the group has just decrypted.
     pub(in crate::room) fn audiences_of_received(&mut self, crypto: &mut C) -> Vec<String> {
         vec![self.group_audience(crypto).id.clone()]
@@ -166,7 +187,7 @@ impl<C: Crypto> Room<C> {
 
         if !left_out.is_empty() {
             let mut names = BTreeSet::new();
-            names.extend(left_out.iter().map(|user| format!(" {user}")));
+            names.extend(left_out.iter().map(|user| left_out_name(user)));
             audiences.push(self.resending.audiences.record(&names, self.state.seq));
         }
         Recipients { audiences, left_out }

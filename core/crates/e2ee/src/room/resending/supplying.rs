@@ -318,6 +318,8 @@ impl<C: Crypto> Room<C> {
         span: Span,
         stored: &[Text],
     ) -> Option<Job> {
+        self.record_group_audience(&mut cx.crypto);
+
         let request = self.resending.supplying.requests.get(&name)?;
         let role = request.role(cx);
         let is_offered = |text: &&Text| match role {
