@@ -2,8 +2,10 @@
 
 import json
 import os
+import shutil
 import signal
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -26,6 +28,8 @@ def site(tmp_path_factory, seaweed):
         server.settings["federation_domain_whitelist"] = [own.name, remote.name]
         for name in [it for it in server.settings if it.startswith("rc_") and it != "rc_registration"]:
             del server.settings[name]
+    shutil.copy(Path(__file__).with_name("freezer.py"), remote.folder)
+    remote.settings["modules"] = [{"module": "freezer.Freezer"}]
     with Bridged(folder, own) as site, remote.spawn():
         site.remote = remote
         seaweed.bucket().configure(site["a"])
@@ -333,3 +337,30 @@ def test_a_server_that_does_not_answer_holds_up_only_its_invitations(site):
 
     expected = [None, "invite", "invite"]
     wait_until("the members are invited", lambda: [membership(bot, there, it.id) for it in users] == expected)
+
+
+def test_a_server_that_stops_during_an_invitation_holds_up_no_message_or_erasure(site):
+    sleeper = site.remote.user("sleeper")
+    bot = bot_of(site)
+    there, bob = created(site, "locked")
+    erased = publish(site, "locked", "regretted")
+    bot.find(there, "regretted")
+
+    try:
+        site.ok("member_set", room="locked", user=sleeper.id)
+        wait_until("the server has stopped", (site.remote.folder / "frozen").exists)
+        site.ok("member_remove", room="locked", user=bob.id)
+        kept = publish(site, "locked", "meanwhile", user="newcomer")
+        assert bot.find(there, "meanwhile")["sender"] == site.bot
+
+        # The reaction needs a new ghost, so the erasure must overtake it.
+        site.ok("react", "latecomer", room="locked", seq=kept, emoji="👍")
+        site.ok("erase", room="locked", seq=erased)
+        wait_until("the erasure has crossed", lambda: "regretted" not in bot.texts(there))
+        assert membership(bot, there, bob.id) == "join"
+    finally:
+        site.remote.process.send_signal(signal.SIGCONT)
+
+    bot.find(there, "👍")
+    expected = ["leave", "invite"]
+    wait_until("the members agree", lambda: [membership(bot, there, it.id) for it in (bob, sleeper)] == expected)

@@ -24,6 +24,7 @@ use crate::owed::{self, redactions};
 use crate::recovery::{self, Recovery, Survey};
 use crate::remote::files::Fetch;
 use crate::remote::invitations::Awaited;
+use crate::remote::member_lock::MemberLock;
 use crate::scheduler::Task;
 use crate::shared::{Port, Shared};
 use crate::store::{Table, number_of, ordered};
@@ -141,6 +142,7 @@ pub(crate) struct Link {
     /// An entry that the room is known to have.
     pub(crate) head: Cell<u64>,
     pub(crate) invitations: RefCell<Awaited>,
+    pub(crate) member_lock: RefCell<MemberLock>,
     /// For slow mode, when each Matrix user has written their last message that was carried.
     pub(crate) last_messages: RefCell<BTreeMap<String, u64>>,
     /// The Matrix event that waits for capacity, with the file that has been uploaded for it.

@@ -19,7 +19,7 @@ use crate::outbound::{erasures, levels, notice_body, origins, sending};
 use crate::output::Report;
 use crate::owed::{expiry, gaps, redactions};
 use crate::recovery::{registry, unplaced};
-use crate::remote::invitations;
+use crate::remote::member_lock;
 use crate::shared::Shared;
 use crate::store::ordered;
 
@@ -141,7 +141,7 @@ async fn redact_last(cx: &Context) -> Result<bool> {
 }
 
 async fn leave(cx: &Context, removes_all: bool) -> Result {
-    invitations::await_all(cx).await;
+    member_lock::await_free(cx).await?;
     redactions::settle(cx).await?;
 
     let (room, bot) = (cx.matrix_room(), cx.names.bot());

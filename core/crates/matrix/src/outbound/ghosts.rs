@@ -15,6 +15,7 @@ use crate::failure::{Result, unless_refused};
 use crate::keys::digest;
 use crate::links::Context;
 use crate::matrix::{Change, Request};
+use crate::remote::member_lock;
 
 /// For how long a profile counts as unchanged, in milliseconds. The cluster does not announce changes.
 const PROFILE_LIFETIME: u64 = 2_000;
@@ -58,6 +59,12 @@ pub(super) async fn update_names(cx: &Context, users: &[String]) -> Result {
         let known = ghosts.get(&user);
         let wanted = digest(&[&name]);
         if known != Some(wanted) {
+            // A new name changes the ghost's member event in each of its rooms. A later message or comparison sets it.
+            let may_wait = known.is_some() && !profile.deleted;
+            if may_wait && cx.links.borrow().values().any(|it| member_lock::is_stalled(cx, it)) {
+                continue;
+            }
+
             register(cx, &ghost).await?;
             let is_set =
                 unless_refused(cx.execute(Request::SetName { sender: ghost, name }).await)?.is_some();
@@ -83,13 +90,19 @@ async fn register(cx: &Context, ghost: &str) -> Result {
 /// Fails with the homeserver's refusal.
 async fn join(cx: &Context, user: &str, ghost: &str) -> Result {
     keep_name(cx, user).await?;
-    let request = Request::Join { sender: ghost.into(), room: cx.matrix_room(), via: None };
     let is_private = cx.record().is_private;
-    if !is_private && unless_refused(cx.execute(request.clone()).await)?.is_some() {
+    if !is_private && unless_refused(enter(cx, ghost).await)?.is_some() {
         return Ok(());
     }
+
+    member_lock::await_free(cx).await?;
     unless_refused(cx.change_member(ghost, Change::Invite).await)?;
-    cx.execute(request).await
+    enter(cx, ghost).await
+}
+
+async fn enter(cx: &Context, ghost: &str) -> Result {
+    member_lock::await_free(cx).await?;
+    cx.execute(Request::Join { sender: ghost.into(), room: cx.matrix_room(), via: None }).await
 }
 
 /// Lets a ghost send, as far as its user's standing allows.

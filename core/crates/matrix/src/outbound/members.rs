@@ -19,7 +19,7 @@ use crate::matrix::event::{Event, is_present};
 use crate::matrix::state::RoomState;
 use crate::matrix::{Change, MEMBER_EVENT};
 use crate::output::{Direction, Report};
-use crate::remote::invitations;
+use crate::remote::{invitations, member_lock};
 use crate::scheduler::Task;
 use crate::shared::Shared;
 use crate::store::Table;
@@ -27,6 +27,8 @@ use crate::store::Table;
 /// The users to look at before the next entry, and those to look at when no entry is left.
 const URGENT: &str = "urgent";
 const DEFERRED: &str = "deferred";
+/// The users to look at when a stalled invitation has ended.
+const POSTPONED: &str = "postponed";
 
 /// Why a user is looked at, which decides what may be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +72,15 @@ pub(super) fn is_for_members(cx: &Context, membership: &str) -> bool {
 /// Stores that a user must be looked at. Ghosts can wait, because they read nothing, and may have entries left to send.
 pub(crate) fn schedule(shared: &Shared, link: &Link, user: &str, cause: Cause) {
     let is_urgent = shared.names.is_matrix_user(user) && cause != Cause::Present;
-    let table = link.table::<(Cause, u64)>(shared, if is_urgent { URGENT } else { DEFERRED });
+    store(shared, link, if is_urgent { URGENT } else { DEFERRED }, user, cause);
+}
+
+pub(crate) fn postpone(cx: &Context, user: &str, cause: Cause) {
+    store(cx, &cx.link, POSTPONED, user, cause);
+}
+
+fn store(shared: &Shared, link: &Link, table: &str, user: &str, cause: Cause) {
+    let table = link.table::<(Cause, u64)>(shared, table);
     let earlier = table.get(user).filter(|_| cause == Cause::Doubt);
     table.put(user, &(earlier.map_or(cause, |it| it.0), shared.random()));
     shared.wake(Task::Link(link.id, Direction::ToMatrix));
@@ -81,19 +91,27 @@ pub(super) fn has_urgent(cx: &Context) -> bool {
 }
 
 pub(super) async fn apply_urgent(cx: &Context) -> Result {
+    while !member_lock::is_stalled(cx, &cx.link) && apply_first(cx, POSTPONED).await? {}
     while apply_first(cx, URGENT).await? {}
     Ok(())
 }
 
 /// Returns whether a user was waiting.
 pub(super) async fn apply_deferred(cx: &Context) -> Result<bool> {
+    // A user whose removal is postponed must not become a member for being present.
+    if cx.table::<(Cause, u64)>(POSTPONED).first().is_some() {
+        return Ok(!member_lock::is_stalled(cx, &cx.link));
+    }
     apply_first(cx, DEFERRED).await
 }
 
 async fn apply_first(cx: &Context, table: &str) -> Result<bool> {
     let table = cx.table::<(Cause, u64)>(table);
     let Some((user, row)) = table.first() else { return Ok(false) };
+    // In a private room, a Matrix user's membership decides whether they can read the next entry.
+    let may_postpone = !cx.record().is_private || !cx.names.is_matrix_user(&user);
     match apply(cx, &user, row.0).await {
+        Err(failure) if failure.is(Code::ServerUnavailable) && may_postpone => postpone(cx, &user, row.0),
         Err(failure) if failure.kind() == Some(ErrorCode::ExpectationFailed) => return Ok(true),
         result => result?,
     }
@@ -170,6 +188,7 @@ pub(super) fn compare_when_unmuted(cx: &Context, standing: &Standing) {
 }
 
 async fn change(cx: &Context, id: &str, change: Change) -> Result {
+    member_lock::await_free(cx).await?;
     match cx.change_member(id, change).await {
         Err(failure) if failure.is_refusal() => {
             let is_secret = matches!(change, Change::Kick | Change::Ban)

@@ -27,7 +27,7 @@ enum Way {
     RepairedGhost,
     /// The homeserver may refuse the thread.
     GhostWithoutThread,
-    /// The author has no ghost, or has been banned or muted since.
+    /// The author has no ghost, has been banned or muted since, or a stalled invitation keeps the ghost out.
     Bot,
     BotWithoutThread,
 }
@@ -91,9 +91,12 @@ async fn carry_first(cx: &Context, entry: &Entry) -> Result {
     };
     let mut refusal = Code::HomeserverRefused.failure("the author's name is too long for a Matrix id");
     let duplicates = cx.link.duplicates.take();
+    // Only a join shows whether an existing room admits a ghost.
+    let may_skip_join = entry.kind == MESSAGE && cx.record().is_created;
     for way in ways {
         match attempt(cx, entry, parent.as_ref(), *way).await {
             Ok(false) => {}
+            Err(failure) if failure.is(Code::ServerUnavailable) && may_skip_join => {}
             // An earlier attempt has arrived after all. The next step finds it, or the other task redacts it as stray.
             Err(failure) if failure.errcode == "M_DUPLICATE_ANNOTATION" && duplicates < DUPLICATES_MAX => {
                 cx.link.duplicates.set(duplicates + 1);

@@ -10,12 +10,14 @@ use crate::outbound::{self, erasures};
 use crate::output::Direction;
 
 const ENCRYPTED: &str = "encrypted";
+/// They stop an entry, but no redaction.
+const OBSTACLES: [Code; 3] = [Code::StrangerPresent, Code::StoreUnavailable, Code::ServerUnavailable];
 
 pub(crate) async fn work(cx: &Context, cause: &Failure) -> Result {
     if cause.is(Code::MatrixRoomUnfit) || cause.is(Code::PowerMissing) {
         cx.link.owed.borrow_mut().is_stopped = true;
         cx.wake_direction(Direction::FromMatrix);
-    } else if !cause.is(Code::StrangerPresent) && !cause.is(Code::StoreUnavailable) && !cause.is_refusal() {
+    } else if !OBSTACLES.iter().any(|it| cause.is(*it)) && !cause.is_refusal() {
         return Ok(());
     }
 

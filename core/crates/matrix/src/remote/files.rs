@@ -45,7 +45,7 @@ pub(crate) async fn fetch(cx: &Context, event: &Event, uri: &str) -> State {
         if !matches!(state, State::Pending) || cx.now() >= awaited_until {
             return state;
         }
-        cx.sleep(cx.timing.pause_max.div_ceil(100)).await;
+        cx.sleep(super::poll_interval(cx)).await;
     }
 }
 
@@ -53,7 +53,7 @@ fn begin(cx: &Context, event: &Event, uri: &str) {
     let mut fetches = cx.link.fetches.borrow_mut();
     let is_slow =
         fetches.values().any(|it| matches!(it.state, State::Pending) && server_in(&it.uri) == server_in(uri));
-    let patience = if is_slow { 0 } else { cx.timing.pause_max * 3 / 5 };
+    let patience = if is_slow { 0 } else { super::patience(cx) };
     let fetch = Fetch {
         room: event.room().into(),
         uri: uri.into(),

@@ -7,11 +7,12 @@ use alloc::string::String;
 
 use serde_json::json;
 
-use super::Job;
+use super::{Job, member_lock};
 use crate::failure::{Code, Result};
 use crate::links::Context;
 use crate::matrix::event::Event;
 use crate::matrix::{Change, MEMBER_EVENT, Request};
+use crate::outbound::members::{self, Cause};
 use crate::output::{Direction, Report};
 use crate::shared::{Port, Shared};
 
@@ -26,17 +27,24 @@ pub(crate) struct Awaited {
     until: u64,
 }
 
+/// A wait that has run out does not begin again for the users of failing servers.
 fn extend_wait(cx: &Context) {
-    cx.link.invitations.borrow_mut().until = cx.now() + cx.timing.pause_max * 3 / 5;
+    let mut awaited = cx.link.invitations.borrow_mut();
+    if cx.now() >= awaited.until {
+        awaited.users.retain(|it| !is_failing(cx, it));
+    }
+    awaited.until = cx.now() + super::patience(cx);
 }
 
-async fn pause(cx: &Context) {
-    cx.sleep(cx.timing.pause_max.div_ceil(100)).await;
+fn is_failing(cx: &Context, user: &str) -> bool {
+    cx.servers.borrow().is_failing(&super::server_of(user), cx.now())
 }
 
 pub(crate) fn order(cx: &Context, user: &str) {
-    let is_failing = cx.servers.borrow().outages.contains_key(&super::server_of(user));
-    if cx.record().is_private && !is_failing && cx.link.invitations.borrow_mut().users.insert(user.into()) {
+    if cx.record().is_private
+        && !is_failing(cx, user)
+        && cx.link.invitations.borrow_mut().users.insert(user.into())
+    {
         extend_wait(cx);
     }
     super::add(cx, user, Job::Invite { link: cx.link.id, user: user.into() });
@@ -46,26 +54,16 @@ pub(crate) fn order(cx: &Context, user: &str) {
 pub(crate) async fn await_new(cx: &Context) {
     let awaited = &cx.link.invitations;
     while !awaited.borrow().users.is_empty() && cx.now() < awaited.borrow().until {
-        pause(cx).await;
+        cx.sleep(super::poll_interval(cx)).await;
     }
 }
 
-/// Waits while an invitation is in flight for a user who is no longer a member.
+/// Waits while an invitation is in flight for a user who is no longer a member. It fails if that stalls.
 pub(crate) async fn await_outdated(cx: &Context, user: &str) -> Result {
-    let is_in_flight = || cx.servers.borrow().inviting.contains(&(cx.link.id, user.into()));
-    if is_in_flight() && !cx.standing(user).await?.is_member() {
-        while is_in_flight() {
-            pause(cx).await;
-        }
+    if member_lock::is_held_for(cx, user) && !cx.standing(user).await?.is_member() {
+        member_lock::await_free(cx).await?;
     }
     Ok(())
-}
-
-/// Waits until an ending link has no invitation in flight.
-pub(crate) async fn await_all(cx: &Context) {
-    while cx.servers.borrow().inviting.iter().any(|it| it.0 == cx.link.id) {
-        pause(cx).await;
-    }
 }
 
 pub(super) async fn send(port: &Port, link: u64, user: &str) -> Result {
@@ -93,7 +91,8 @@ pub(super) async fn send(port: &Port, link: u64, user: &str) -> Result {
 }
 
 async fn probe_and_invite(cx: &Context, user: &str) -> Result {
-    if !is_due(cx, user).await? {
+    // After a timeout the query tells when the lock is free, also if the user has been removed since.
+    if !member_lock::is_held_for(cx, user) && !is_due(cx, user).await? {
         return Ok(());
     }
 
@@ -107,13 +106,25 @@ async fn probe_and_invite(cx: &Context, user: &str) -> Result {
         return Err(failure);
     }
 
-    let invitation = (cx.link.id, String::from(user));
-    cx.servers.borrow_mut().inviting.insert(invitation.clone());
+    member_lock::release(cx, user);
+    if member_lock::acquire(cx, user).await.is_err() {
+        // This server's jobs for other rooms must not wait.
+        members::postpone(cx, user, Cause::Added);
+        return Ok(());
+    }
+
+    let slow_at = cx.now() + cx.timing.pause_max;
     let result = match is_due(cx, user).await {
         Ok(true) => cx.change_member(user, Change::Invite).await,
         other => other.map(drop),
     };
-    cx.servers.borrow_mut().inviting.remove(&invitation);
+    let is_unanswered =
+        result.as_ref().is_err_and(|it| it.is(Code::HomeserverUnavailable) && it.errcode.is_empty());
+    if is_unanswered && cx.now() >= slow_at {
+        member_lock::note_timeout(cx);
+    } else {
+        member_lock::release(cx, user);
+    }
     cx.wake_direction(Direction::FromMatrix);
     result
 }

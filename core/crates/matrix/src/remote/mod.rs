@@ -1,11 +1,12 @@
 //! The requests that the homeserver forwards to another server, which may never answer. Workers send them, so no link waits.
 //!
-//! Invariant: a server has at most one worker, and servers that have failed have at most half of the workers.
+//! Invariant: a server has at most one worker, and neither downloads, nor the other jobs, nor servers that have failed have them all.
 
 pub(crate) mod files;
 pub(crate) mod invitations;
+pub(crate) mod member_lock;
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
@@ -18,7 +19,11 @@ use crate::scheduler::{NEVER, Task};
 use crate::shared::{Port, Shared};
 use crate::store::{Table, ordered};
 
-pub(crate) const WORKERS: u8 = 6;
+/// Fewer than the calls that failing tasks may use, so that those still get some.
+pub(crate) const WORKERS: u8 = 10;
+/// The most workers for downloads, and the most for the other jobs.
+const SHARE_MAX: usize = 6;
+const RETRYING_MAX: usize = 3;
 /// The most doublings of the pause after a server's failure.
 const DOUBLINGS_MAX: u32 = 10;
 
@@ -28,6 +33,12 @@ pub(crate) enum Job {
     Decline { room: String, ghost: String },
     CopyName { user: String },
     Fetch { link: u64, event: String },
+}
+
+impl Job {
+    fn is_download(&self) -> bool {
+        matches!(self, Self::Fetch { .. })
+    }
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,15 +54,31 @@ struct Outage {
     retry_at: u64,
     /// The key of the job that has failed last. The server's other jobs come first.
     last: String,
+    is_download: bool,
+}
+
+#[derive(Debug)]
+struct Attempt {
+    is_download: bool,
+    slow_at: u64,
 }
 
 /// The state of the workers. A server is named by the hash in its jobs' keys.
 #[derive(Debug, Default)]
 pub(crate) struct Servers {
-    in_flight: BTreeSet<String>,
+    in_flight: BTreeMap<String, Attempt>,
     outages: BTreeMap<String, Outage>,
-    /// The links and users whose invitation the homeserver may be executing.
-    inviting: BTreeSet<(u64, String)>,
+}
+
+impl Servers {
+    fn may_begin(&self, server: &str, is_download: bool) -> bool {
+        let share = self.in_flight.values().filter(|it| it.is_download == is_download).count();
+        share < SHARE_MAX && !self.in_flight.contains_key(server)
+    }
+
+    fn is_failing(&self, server: &str, now: u64) -> bool {
+        self.outages.contains_key(server) || self.in_flight.get(server).is_some_and(|it| now >= it.slow_at)
+    }
 }
 
 struct Assignment {
@@ -70,6 +97,15 @@ fn jobs_of<'a>(shared: &'a Shared, server: &str) -> Table<'a, Row> {
 
 fn server_of(user: &str) -> String {
     ordered(digest(&[user.split_once(':').map_or("", |it| it.1)]))
+}
+
+/// How long a link waits for another server.
+fn patience(shared: &Shared) -> u64 {
+    shared.timing.pause_max * 3 / 5
+}
+
+fn poll_interval(shared: &Shared) -> u64 {
+    shared.timing.pause_max.div_ceil(100)
 }
 
 fn wake_workers(shared: &Shared) {
@@ -108,17 +144,17 @@ fn next_assignment(shared: &Shared) -> Option<Assignment> {
     let mut from = String::new();
     while let Some((key, row)) = jobs(shared).from(&from, 1).pop() {
         let (server, key) = key.split_once('/')?;
-        if !servers.in_flight.contains(server) && !servers.outages.contains_key(server) {
+        if servers.may_begin(server, row.job.is_download()) && !servers.outages.contains_key(server) {
             return Some(Assignment { server: server.into(), key: key.into(), row });
         }
         // `0` follows `/`.
         from = format!("{server}0");
     }
 
-    let retrying = servers.in_flight.iter().filter(|it| servers.outages.contains_key(*it)).count();
-    let waiting = servers.outages.iter().filter(|it| !servers.in_flight.contains(it.0));
+    let retrying = servers.in_flight.keys().filter(|it| servers.outages.contains_key(*it)).count();
+    let waiting = servers.outages.iter().filter(|it| servers.may_begin(it.0, it.1.is_download));
     let (server, outage) = waiting.min_by_key(|it| it.1.retry_at)?;
-    if outage.retry_at > shared.now() || retrying >= usize::from(WORKERS / 2) {
+    if outage.retry_at > shared.now() || retrying >= RETRYING_MAX {
         return None;
     }
 
@@ -128,7 +164,10 @@ fn next_assignment(shared: &Shared) -> Option<Assignment> {
 }
 
 async fn run(port: &Port, Assignment { server, key, row }: Assignment) {
-    port.servers.borrow_mut().in_flight.insert(server.clone());
+    let is_download = row.job.is_download();
+    let attempt = Attempt { is_download, slow_at: port.now() + patience(port) };
+    port.servers.borrow_mut().in_flight.insert(server.clone(), attempt);
+
     let mut result = execute(port, &row.job).await;
     while let Some(failure) = result.as_ref().err().filter(|it| it.is(Code::HomeserverRateLimited)) {
         port.back_off(1, failure).await;
@@ -142,8 +181,7 @@ async fn run(port: &Port, Assignment { server, key, row }: Assignment) {
 
     // An invitation stays for as long as its user is a member. A download counts its own attempts.
     let is_given_up = failures >= DOUBLINGS_MAX && !matches!(row.job, Job::Invite { .. } | Job::Fetch { .. });
-    let pause_max =
-        if matches!(row.job, Job::Fetch { .. }) { port.timing.pause_max } else { port.timing.compare };
+    let pause_max = if is_download { port.timing.pause_max } else { port.timing.compare };
     let jobs = jobs_of(port, &server);
     if (!has_failed || is_given_up) && jobs.get(&key) == Some(row) {
         jobs.delete(&key);
@@ -152,7 +190,9 @@ async fn run(port: &Port, Assignment { server, key, row }: Assignment) {
     if has_failed && jobs.first().is_some() {
         let pause = ((port.timing.pause_max / 10) << failures).min(pause_max);
         let failures = (failures + 1).min(DOUBLINGS_MAX);
-        servers.outages.insert(server, Outage { failures, retry_at: port.now() + pause, last: key });
+        servers
+            .outages
+            .insert(server, Outage { failures, retry_at: port.now() + pause, last: key, is_download });
         wake_workers(port);
     }
 }
@@ -163,5 +203,34 @@ async fn execute(port: &Port, job: &Job) -> Result {
         Job::Decline { room, ghost } => invitations::decline(port, room, ghost).await,
         Job::CopyName { user } => set_name(port, user).await,
         Job::Fetch { link, event } => files::download(port, *link, event).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn downloads_and_other_jobs_leave_workers_for_each_other() {
+        for is_download in [false, true] {
+            let mut servers = Servers::default();
+            for server in (0..100).map(ordered) {
+                if servers.may_begin(&server, is_download) {
+                    servers.in_flight.insert(server, Attempt { is_download, slow_at: 0 });
+                }
+            }
+
+            assert!(servers.in_flight.len() < usize::from(WORKERS));
+            assert!(servers.may_begin("other", !is_download));
+        }
+    }
+
+    #[test]
+    fn a_server_counts_as_failing_before_its_first_timeout() {
+        let mut servers = Servers::default();
+        servers.in_flight.insert("slow".into(), Attempt { is_download: false, slow_at: 10 });
+
+        assert!(!servers.is_failing("slow", 9));
+        assert!(servers.is_failing("slow", 10));
     }
 }

@@ -10,6 +10,7 @@ use tigerchat_matrix_core::{Change, Code, Failure, Request};
 
 use self::rooms::Rooms;
 use crate::actions::UNREACHABLE;
+use crate::host::names;
 use crate::ledger::Ledger;
 
 /// When the bridge's HTTP client gives up.
@@ -46,6 +47,31 @@ pub(crate) struct Homeserver {
     queued: usize,
     sends_at: u64,
     up_at: u64,
+    /// The last invitation for the silent server.
+    stall: Option<Stall>,
+}
+
+/// An invitation that holds the lock on a room's members.
+#[derive(Debug)]
+struct Stall {
+    room: String,
+    /// The start of the bridge that has sent it.
+    start: u64,
+    since: u64,
+}
+
+impl Stall {
+    /// Whether a request would wait for the lock, although the bridge has had time to know of it.
+    fn holds_up(&self, caller: Caller, request: &Request, now: u64) -> bool {
+        let room = match request {
+            Request::Member { room, .. } => room,
+            Request::Join { room, sender, .. } if *sender != names().bot() => room,
+            _ => return false,
+        };
+        let is_known =
+            caller.0 == self.start && (TIMEOUT_MS..FEDERATION_TIMEOUT_MS).contains(&(now - self.since));
+        is_known && *room == self.room
+    }
 }
 
 /// A copy of what a homeserver has on its disk.
@@ -75,7 +101,10 @@ impl Homeserver {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.unsent.is_empty() && self.requests.iter().all(|it| it.1.is_some())
+        // The bridge assumes the lock for a while after the timeout.
+        let is_stalled =
+            self.stall.as_ref().is_some_and(|it| self.rooms.now < it.since + 2 * FEDERATION_TIMEOUT_MS);
+        !is_stalled && self.unsent.is_empty() && self.requests.iter().all(|it| it.1.is_some())
     }
 
     /// When it next has something to do. Its transactions wait while the bridge is down.
@@ -136,10 +165,20 @@ impl Homeserver {
         let is_early =
             self.limited.iter().any(|(start, limited, _)| *start == caller.0 && *limited == request);
         assert!(!is_early, "the bridge has ignored a rate limit: {request:?}");
+        let is_held_up = self.stall.as_ref().is_some_and(|it| it.holds_up(caller, &request, now));
+        assert!(!is_held_up, "the bridge waits behind a stalled invitation: {request:?}");
+
         let due = now + ledger.below(5);
         match if self.is_faulty { ledger.below(100) } else { 100 } {
             _ if !self.is_up(now) => self.responses.push((due, caller, no_answer())),
+            0..20 if needs_silent_server(&request) && matches!(request, Request::Profile { .. }) => {
+                self.responses.push((due, caller, Ok("{}".into())));
+            }
             _ if needs_silent_server(&request) => {
+                if let Request::Member { room, .. } = request {
+                    ledger.count("stalled invitations");
+                    self.stall = Some(Stall { room, start: caller.0, since: now });
+                }
                 ledger.count("requests to a silent server");
                 self.responses.push((now + FEDERATION_TIMEOUT_MS, caller, no_answer()));
             }
