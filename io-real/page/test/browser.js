@@ -95,7 +95,7 @@ export async function send(page, text) {
   await message(page, text).waitFor();
 }
 
+/** Uses the keyboard, because a read receipt can move the row from under the pointer, which hides its tools. */
 export async function useTool(row, name) {
-  await row.hover();
-  await button(row, name).click();
+  await button(row, name).press("Enter");
 }

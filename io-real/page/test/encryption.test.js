@@ -21,7 +21,8 @@ const [SECRET, TITLE] = ["okapi", "visible title"];
 async function startWatchedSite(t) {
   const [folder, deliveries, frames] = [mkdtempSync(join(tmpdir(), "tigerchat-page-")), [], []];
   const receiver = createServer(async (request, response) => {
-    deliveries.push(await text(request));
+    // The server may stop during a delivery.
+    deliveries.push(await text(request).catch(() => ""));
     response.end();
     if (deliveries.at(-1).includes(TITLE)) receiver.emit("title");
   });

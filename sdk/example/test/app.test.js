@@ -63,9 +63,9 @@ async function enter(box, text) {
   await box.press("Enter");
 }
 
+/** Uses the keyboard, because a read receipt can move the row from under the pointer, which hides its tools. */
 async function useTool(row, name) {
-  await row.hover();
-  await button(row, name).click();
+  await button(row, name).press("Enter");
 }
 
 test("signed-in users chat, react, reply and share a file", async () => {

@@ -169,13 +169,17 @@ test("a cancelled upload and an aborted one cannot be published", async (t) => {
 
   const ids = [file.id];
   const controller = new AbortController();
+  const calls = [];
   const call = async (method, params) => {
-    const reply = await ada.call(method, params);
+    calls.push(ada.call(method, params));
+    const reply = await calls.at(-1);
     if (method === "upload") ids.push(reply.attachment);
     controller.abort();
     return reply;
   };
   await assert.rejects(upload({ call }, "general", new Blob(["text"]), { signal: controller.signal }));
+  // An aborted upload does not wait for its cancellation.
+  await Promise.all(calls);
 
   assert.equal(ids.length, 2);
   for (const id of ids) await assert.rejects(ada.publish("general", "see", { attachments: [{ ...file, id }] }), { reason: "attachment_unknown" });
