@@ -1,6 +1,7 @@
 // The driver for the shared conformance suite: docs/internals/testing/sdk-drivers.md.
 import { createInterface } from "node:readline";
 import { Client, fileStore, Members, RoomView, ServerError } from "tigerchat";
+import { download, upload } from "tigerchat/attachments";
 import { Admin, mintToken } from "tigerchat/server";
 
 const report = (type, members) => process.stdout.write(`${JSON.stringify({ type, ...members })}\n`);
@@ -86,12 +87,12 @@ const commands = {
   token: ({ token }) => tokenRequests.shift()?.(token),
   subscribe: ({ room, name, since, last }) => follow(room, name, { since, last }),
   unsubscribe: ({ room, name }) => subscriptions.get(`${room} ${name}`)?.abort(),
-  publish({ id, room, body, mentions }) {
+  publish({ id, room, body, mentions, attachment }) {
     const onQueued = (entry) => {
       entryIds.set(id, entry.id);
       report("queued", { id });
     };
-    answer(id, () => client.publish(room, body, { mentions, onQueued }));
+    answer(id, () => client.publish(room, body, { mentions, attachments: attachment && [attachment], onQueued }));
   },
   cancel: ({ id, target }) => answer(id, async () => ({ cancelled: await client.cancel(entryIds.get(target)) })),
   read: ({ id, room, seq }) => answer(id, () => client.read(room, seq)),
@@ -123,6 +124,11 @@ const commands = {
   view_cancel: onView(async ({ view }, { message }) => ({ cancelled: await view.cancel(message) })),
   view_retry: onView(({ view }, { message }) => view.retry(message)),
   view_read: onView(({ view }) => view.markRead()),
+  upload: ({ id, room, content }) => answer(id, () => upload(client, room, new File([content], "note.txt", { type: "text/plain" }))),
+  download: ({ id, room, seq, attachment }) => answer(id, async () => {
+    const file = await download(client, room, attachment, { seq });
+    return { content: await file.text() };
+  }),
   call: ({ id, method, params }) => answer(id, () => client.call(method, params ?? {})),
   pause() {
     paused ??= new Promise((resolve) => (resume = resolve));

@@ -13,8 +13,9 @@ use tigerchat_client::views::{
     MessageChange, MessageId, RoomValue, RoomView, Timeline, TimelineOptions, TimelineValue, ViewStatus,
 };
 use tigerchat_client::{
-    Client, Commands, Discontinuity, Error, FailedWrite, Failure, FileStore, Hex, InboxRoom, Json, Pending,
-    Position, PublishOptions, Receipt, Start, State, Subscription, TenantId, Ticket, Update, is_keyed,
+    Attachment, Client, Commands, Discontinuity, Error, FailedWrite, Failure, FileStore, Hex, InboxRoom,
+    Json, NewFile, Pending, Position, PublishOptions, Receipt, Start, State, Subscription, TenantId, Ticket,
+    Update, is_keyed,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -29,6 +30,7 @@ struct Line {
     id: Value,
     edges: Vec<String>,
     outbox: Option<String>,
+    authorities: Option<String>,
     verify: bool,
     cluster: Option<String>,
     token: String,
@@ -66,11 +68,13 @@ struct Line {
     entry: String,
     emoji: String,
     remove: bool,
+    content: String,
+    attachment: Option<Attachment>,
 }
 
 impl Line {
     fn publish_options(&self) -> PublishOptions {
-        let options = PublishOptions::default();
+        let options = PublishOptions::default().attachments(self.attachment.as_slice());
         let options = if self.mention_room { options.mention_room() } else { options };
         let Some(users) = &self.mentions else { return options };
         options.mentions(&users.iter().map(String::as_str).collect::<Vec<_>>())
@@ -203,6 +207,8 @@ impl Driver {
             "timeline" | "inbox" | "room" | "members" => self.open_view(line)?,
             "view_close" => report(&line.id, Ok(json!({"closed": self.views.remove(&line.view).is_some()}))),
             action if action.starts_with("view_") => self.use_view(line).await?,
+            "upload" => upload(self.client()?.clone(), line),
+            "download" => download(self.client()?.clone(), line)?,
             "call" => call(self.client()?, line),
             "admin" => {
                 let admin = Admin::new(&line.url, &line.token)?;
@@ -272,6 +278,9 @@ impl Driver {
         });
         if let Some(path) = line.outbox {
             builder = builder.outbox(FileStore::open(path)?);
+        }
+        if let Some(path) = line.authorities {
+            builder = builder.root_certificates(std::fs::read(path)?);
         }
         if let Some(id) = line.cluster {
             builder = builder.cluster(id);
@@ -499,9 +508,27 @@ fn call(target: &impl Commands, line: Line) {
     }
 }
 
+fn upload(client: Client, line: Line) {
+    let file = NewFile::new("note.txt", "text/plain", line.content.into_bytes());
+    tokio::spawn(async move {
+        let stored = client.upload(&line.room, file).await;
+        report(&line.id, stored.map(|attachment| json!(attachment)));
+    });
+}
+
+fn download(client: Client, line: Line) -> Outcome {
+    let seq = line.seq.parse()?;
+    let attachment = line.attachment.ok_or("download needs an attachment")?;
+    tokio::spawn(async move {
+        let content = client.download(&line.room, seq, &attachment).await;
+        report(&line.id, content.map(|bytes| json!({"content": String::from_utf8_lossy(&bytes)})));
+    });
+    Ok(())
+}
+
 fn receipt(receipt: Receipt) -> Value {
-    let Receipt { seq, epoch, op, duplicate, .. } = receipt;
-    json!({"seq": seq, "head": seq, "epoch": epoch, "op": op, "duplicate": duplicate})
+    let Receipt { seq, epoch, op, shard, duplicate, .. } = receipt;
+    json!({"seq": seq, "head": seq, "epoch": epoch, "op": op, "shard": shard, "duplicate": duplicate})
 }
 
 fn mint(line: &Line) -> Outcome<String> {

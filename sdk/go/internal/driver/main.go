@@ -10,6 +10,7 @@ import (
 	"io"
 	"log"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -24,6 +25,8 @@ type command struct {
 	Do, Outbox, Token, Room, Method, Algorithm, Key, User, URL, As, Name, View, Side, Message string
 
 	At, Emoji       string
+	Content         string
+	Attachment      *tigerchat.Attachment
 	Entry           json.Number
 	Replies         *bool
 	Notices, Remove bool
@@ -111,6 +114,10 @@ func (d *driver) handle(ctx context.Context, c command) {
 			return
 		}
 		go func() { marker, err := pending.Wait(ctx); d.answer(c, marker, err) }()
+	case "upload":
+		go d.upload(ctx, c)
+	case "download":
+		go d.download(ctx, c)
 	case "call":
 		go d.call(ctx, d.client.API, c)
 	case "admin":
@@ -181,6 +188,9 @@ func (c command) publishOptions() []tigerchat.PublishOption {
 	options := []tigerchat.PublishOption{tigerchat.Mention(c.Mentions...)}
 	if c.MentionRoom {
 		options = append(options, tigerchat.MentionRoom())
+	}
+	if c.Attachment != nil {
+		options = append(options, tigerchat.Attach(*c.Attachment))
 	}
 	return options
 }
@@ -279,6 +289,17 @@ func (d *driver) call(ctx context.Context, api tigerchat.API, c command) {
 	var result json.RawMessage
 	err := api.Call(ctx, c.Method, c.Params, &result)
 	d.answer(c, result, err)
+}
+
+func (d *driver) upload(ctx context.Context, c command) {
+	file := tigerchat.File{Name: "note.txt", Type: "text/plain", Content: strings.NewReader(c.Content)}
+	attachment, err := d.client.Upload(ctx, c.Room, file)
+	d.answer(c, attachment, err)
+}
+
+func (d *driver) download(ctx context.Context, c command) {
+	content, err := d.client.Download(ctx, c.Room, number(c.Seq), *c.Attachment)
+	d.answer(c, object{"content": string(content)}, err)
 }
 
 func mint(c command) (string, error) {
