@@ -5,16 +5,18 @@ other text. The body of a message is `{"text": "... MARKER ..."}`, and a file co
 """
 
 import dataclasses
-import itertools
 import json
 import re
+import secrets
 import threading
 from dataclasses import dataclass, field
 from pathlib import Path
 from time import time as now
 from typing import Any, Literal, Self, TypeVar
 
-MARKER = re.compile(r"zq[0-9]{7}qz")
+# Without vowels, search finds no ending to remove.
+LETTERS = "bcdfghjklmnpqrtvwxz"
+MARKER = re.compile(f"zq[{LETTERS}]{{14}}q")
 RoomKind = Literal["direct", "private", "large", "global", "linked", "encrypted", "probe"]
 
 
@@ -240,7 +242,6 @@ class Record:
     def __init__(self, path: Path | None = None) -> None:
         self.path = path
         self._facts: list[Fact] = []
-        self._markers = itertools.count(1)
         self._lock = threading.Lock()
 
     @classmethod
@@ -268,5 +269,5 @@ class Record:
         return [fact for fact in facts if all(getattr(fact, name) == value for name, value in fields.items())]
 
     def new_marker(self) -> str:
-        with self._lock:
-            return f"zq{next(self._markers):07}qz"
+        """A random word, so that an index cannot store it as a short difference from another marker."""
+        return "zq" + "".join(secrets.choice(LETTERS) for _ in range(14)) + "q"
