@@ -58,12 +58,21 @@ impl Source {
         Ok(Some(Self { archive, _local: local, operator, args: cli::Init { size, shards, ..args.clone() } }))
     }
 
-    /// Takes over the old operator's tenants and sizes.
+    /// Takes over the old operator's tenants and sizes, and leaves it to the operator whether webhooks are sent.
     pub(crate) fn carry_over(&self, shared: &mut Shared) -> Result<(), InitError> {
+        shared.refuses_unsafe =
+            self.operator.as_ref().is_none_or(|old| old.values.parsed("node.refuse_unsafe"));
+        if shared.refuses_unsafe {
+            shared.settings.insert("edge.webhooks", "undecided".into());
+        } else {
+            eprintln!(
+                "warning: if this is a test copy, set edge.webhooks = \"hold\" on each edge before it starts"
+            );
+        }
+
         let Some(old) = &self.operator else { return Ok(()) };
         let log = self.archive.directory().cloned().unwrap_or_default();
         shared.tenants = Tenants::inherited(old, log.directory())?;
-        shared.refuses_unsafe = old.values.parsed("node.refuse_unsafe");
         let is_size = |key: &str| {
             key.starts_with("shard.") && !["shard.replicas", "shard.replication_quorum"].contains(&key)
         };

@@ -113,6 +113,11 @@ impl Shared {
                     let _ = writeln!(text, "{name} = {value}");
                 }
             }
+            if let Some(mode) = self.settings.get("edge.webhooks") {
+                text +=
+                    "# \"send\" if this cluster replaces the original, or \"hold\" if it is a test copy.\n";
+                let _ = writeln!(text, "webhooks = \"{mode}\"");
+            }
             let _ = writeln!(text, "\n[tls]\ncertificate_file = \"{CERTIFICATE}\"\nkey_file = \"{KEY}\"");
             text += "\n[log]\nlevel = \"info\"\nformat = \"text\"\n";
         }

@@ -43,7 +43,7 @@ fn refusal(config: &Config, hazards: &[Hazard]) -> Option<String> {
     is_refused.then(|| format!("{text}: {remedy}. To accept that risk, set {SETTING} = false"))
 }
 
-/// The hazards that are in force, unless the operator has accepted them.
+/// The hazards that are in force, unless the operator has accepted them, and held webhooks.
 pub(super) fn advice(config: &Config) -> Vec<Fact> {
     let is_accepted = config.values.is_given(SETTING) && !config.values.parsed::<bool>(SETTING);
     let reported = all(config).into_iter().filter(|hazard| !hazard.is_local && !is_accepted);
@@ -51,7 +51,15 @@ pub(super) fn advice(config: &Config) -> Vec<Fact> {
         text: format!("on node {}, {text}", config.node.name),
         remedy,
     };
-    reported.take(REPORTED_MAX).map(fact).collect()
+    let mut facts: Vec<Fact> = reported.take(REPORTED_MAX).map(fact).collect();
+
+    if config.holds_webhooks() {
+        facts.push(Fact::Advice {
+            text: format!("node {} holds its webhooks", config.node.name),
+            remedy: "unless this cluster is a test copy, set edge.webhooks = \"send\"".into(),
+        });
+    }
+    facts
 }
 
 pub(super) fn all(config: &Config) -> Vec<Hazard> {

@@ -23,6 +23,8 @@ use super::file::scalar;
 use super::table::{Field, Table};
 use super::{Config, ConfigError, Origin};
 
+/// Keeps a restored copy from posting its events, such as erasures, to the receivers of the original cluster.
+const MODE: &str = "edge.webhooks";
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// The lengths of a secret that Standard Webhooks allows, in bytes.
 const SECRET: std::ops::RangeInclusive<usize> = 24..=64;
@@ -85,8 +87,25 @@ impl WebhookSettings {
 }
 
 impl Config {
-    /// The webhooks of all tenants, with their secrets and certificates.
+    /// Whether this node is an edge that has webhooks, and must not send them.
+    pub fn holds_webhooks(&self) -> bool {
+        let has_webhooks = self.tenants.iter().any(|tenant| !tenant.webhooks.is_empty());
+        self.node.edge && has_webhooks && self.values.text(MODE) != "send"
+    }
+
+    /// The webhooks to send for all tenants, with their secrets and certificates.
     pub fn webhooks(&self) -> Result<Vec<Target>, Failure> {
+        if self.holds_webhooks() {
+            if self.values.text(MODE) == "hold" {
+                return Ok(Vec::new());
+            }
+            let cause = format!(
+                "this cluster was restored, and a receiver would take its events for those of the original: set {MODE} \
+                 to \"send\" if it replaces the original or has its own receivers, and otherwise to \"hold\""
+            );
+            return Err(self.values.conflict(&[MODE], cause).into());
+        }
+
         let all = self
             .tenants
             .iter()
