@@ -10,6 +10,7 @@ use super::codec::Field as _;
 use super::regions::RegionChange;
 use super::splits::SplitChange;
 use super::state::{Change, Directory, NodeId};
+use super::upgraded::{Trailing, UPGRADED_RELEASE};
 use crate::types::{ReplicaId, ShardId};
 use crate::wire::codec::{Malformed, Put as _, Reader};
 
@@ -42,6 +43,22 @@ impl DirectoryLog {
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes[..self.applied]
+    }
+
+    /// The log for an operator's program of this shard release. Version 0.1.2 cannot read an upgraded log, and gets a
+    /// snapshot without the part that it does not know. A node must not get that snapshot: no other copy continues it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bytes_for_operator(&self, release: u32) -> Vec<u8> {
+        if release >= UPGRADED_RELEASE || !self.directory.is_upgraded() {
+            return self.bytes().to_vec();
+        }
+
+        let mut abridged = self.clone();
+        abridged.bytes.truncate(self.applied);
+        Arc::make_mut(&mut abridged.directory).upgraded = Trailing::default();
+        abridged.compact(&[]);
+        abridged.bytes
     }
 
     #[must_use]
@@ -200,6 +217,23 @@ mod tests {
             );
         }
         assert!(DirectoryLog::decode(&log.bytes()[..log.bytes().len() - 1]).is_err());
+    }
+
+    #[test]
+    fn an_older_operator_gets_the_current_directory_without_its_upgraded_part() {
+        let mut log = log_with_a_move();
+        log.append(4, &Change::Extend.encode());
+        assert_eq!(log.bytes_for_operator(0), log.bytes());
+
+        let mut expected = Directory::clone(log.directory());
+        expected.version = 5;
+        log.append(5, &Change::Upgrade { release: UPGRADED_RELEASE }.encode());
+        assert_eq!(log.bytes_for_operator(UPGRADED_RELEASE), log.bytes());
+
+        let abridged = DirectoryLog::decode(&log.bytes_for_operator(0)).unwrap();
+        assert_eq!(**abridged.directory(), expected);
+        assert_eq!(abridged.dropped(), log.dropped());
+        assert!(!abridged.directory().supersedes(log.directory()));
     }
 
     #[test]

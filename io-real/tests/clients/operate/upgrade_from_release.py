@@ -251,6 +251,51 @@ def test_an_erase_that_would_leave_quotes_is_refused(tmp_path, monkeypatch, old)
         assert "threat" in str(ada("GET", "/rooms/team/messages?consistency=linearizable"))
 
 
+@pytest.mark.parametrize("old", [it for it in RELEASED if release_of(it) == FEATURES_RELEASE])
+def test_the_released_tigerctl_operates_a_directory_of_the_new_format(tmp_path, monkeypatch, old):
+    monkeypatch.setattr(operated, "BINARY", old)
+    with Regions(tmp_path / "cluster", shards=2) as site:
+        # The nodes run the new binary, so the directory has its format from the start.
+        site.begin()
+        for room in site.rooms.values():
+            site.ctl("erase", "--yes", "--room", room, "--seq", 1)
+            assert "body" not in site.rows("tail", room, "--no-follow")[0]
+
+        site.ctl("tenant", "create", "acme", "--shards", 1)
+        site.ctl("node", "rotate-key", "a")
+        site.ctl("drain", "b")
+        site.ctl("undrain", "b")
+        assert site.ctl("audit", "verify").startswith("intact")
+
+        site.ctl("backup", "--to", tmp_path / "backup")
+        site.kill(MAIN)
+        site.wipe(MAIN)
+        for spare in site.folder.glob("*/*.directory"):
+            spare.unlink()
+        site.resume(MAIN)
+        site.ctl("recover", "--yes", "--from", tmp_path / "backup")
+        site.heals()
+        site.publish_everywhere("three", 4)
+
+
+@pytest.mark.parametrize("old", [it for it in RELEASED if release_of(it) == FEATURES_RELEASE])
+def test_the_released_tigerctl_promotes_an_upgraded_standby_but_does_not_rejoin(tmp_path, monkeypatch, old):
+    monkeypatch.setattr(operated, "BINARY", old)
+    with Regions(tmp_path / "cluster", shards=1) as site:
+        site.begin().install_west()
+        site.region("add", "west")
+        site.kill(MAIN)
+        site.region("promote", "west", "--accept-loss")
+
+        site.resume(MAIN)
+        assert "a newer tigerctl" in site.region("rejoin", "main", "--out", tmp_path / "refused.jsonl", code=1)
+
+        site.program.unlink()
+        site.program.symlink_to(NEW)
+        site.region("rejoin", "main", "--out", tmp_path / "lost.jsonl")
+        site.expect("one", "two")
+
+
 @pytest.mark.parametrize("old", [it for it in RELEASED if release_of(it) < FEATURES_RELEASE])
 def test_a_node_that_does_not_know_a_command_is_named_for_an_upgrade(tmp_path, monkeypatch, old):
     for module in (servers, operated):

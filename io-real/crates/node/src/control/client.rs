@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::link::Rejection;
-use tigerchat_core::types::ShardId;
+use tigerchat_core::types::{RELEASE, ShardId};
 use tigerchat_runtime::net::control::Channel;
 use tigerchat_runtime::net::endpoint::Endpoint;
 use tigerchat_runtime::net::error::LinkError;
@@ -110,7 +110,7 @@ impl Remote {
 
     /// The node's copy of the directory, or `known` if that is newer. It is fetched whole, because it may have been compacted.
     pub fn directory(&mut self, known: &DirectoryLog) -> Result<DirectoryLog, LinkError> {
-        let log = DirectoryLog::decode(&self.fetch(&Request::Directory { from: 0 })?)
+        let log = DirectoryLog::decode(&self.fetch(&Request::Directory { from: 0, release: RELEASE })?)
             .map_err(|_| Rejection::Malformed)?;
         Ok(if known.directory().supersedes(log.directory()) { known.clone() } else { log })
     }

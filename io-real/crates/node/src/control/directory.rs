@@ -9,6 +9,7 @@ use tigerchat_core::errors::ErrorCode;
 
 use super::Control;
 use super::protocol::Refusal;
+use crate::config::nodes::Node;
 
 /// Bytes in one reply.
 const PIECE: usize = 256 * 1024;
@@ -22,10 +23,16 @@ impl Control {
     pub(super) fn send_log(
         &self,
         from: usize,
+        caller: &Node,
+        release: u32,
         progress: &mut dyn FnMut(Value) -> bool,
     ) -> Result<Value, Refusal> {
-        let rest = self.on_loop(move |turn| Some(turn.agent()?.log().bytes().get(from..)?.to_vec()))?;
-        Ok(send(&rest.unwrap_or_default(), progress))
+        let is_node = caller.replica.is_some() || caller.edge;
+        let bytes = self.on_loop(move |turn| {
+            let log = turn.agent()?.log();
+            Some(if is_node { log.bytes().to_vec() } else { log.bytes_for_operator(release) })
+        })?;
+        Ok(send(bytes.unwrap_or_default().get(from..).unwrap_or_default(), progress))
     }
 
     pub(super) fn send_observed(&self, progress: &mut dyn FnMut(Value) -> bool) -> Result<Value, Refusal> {

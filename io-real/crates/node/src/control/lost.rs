@@ -54,6 +54,11 @@ impl Control {
         replica: u16,
         progress: &mut Progress<'_>,
     ) -> Result<Value, Refusal> {
+        if self.directory()?.is_some_and(|it| it.is_upgraded()) {
+            let cause = "tigerctl 0.1.2 would not repeat all lost changes: rejoin with a newer tigerctl";
+            return Err(self.refuse(signed, Refusal::new(ErrorCode::Unsupported, cause)));
+        }
+
         let shard = ShardId(signed.statement.shard.unwrap_or_default());
         let is_lost = self.is_region_lost()?;
         let Some((op, time)) = self.directory()?.filter(|_| is_lost).and_then(|it| it.promoted_at(shard))

@@ -33,7 +33,12 @@ pub enum Request {
     /// Concerns what nodes keep for each other.
     Copies(CopyRequest),
     /// Gives the directory's log from this offset, as `Progress` replies in Base64, and then whether all were sent.
-    Directory { from: usize },
+    Directory {
+        from: usize,
+        /// The shard release of the caller's binary. Versions up to 0.1.2 neither send nor read it.
+        #[serde(default)]
+        release: u32,
+    },
     /// Gives the coordinator's `Observed` in the same way.
     Observed,
     /// Gives [`BackedUp`].

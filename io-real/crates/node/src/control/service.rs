@@ -174,7 +174,7 @@ impl Control {
                 authorize(caller, &["audit"]).and_then(|()| self.audit_read(&file, offset))
             }
             Request::Copies(request) => self.answer_copies(request, caller),
-            Request::Directory { from } => self.send_log(from, progress),
+            Request::Directory { from, release } => self.send_log(from, caller, release, progress),
             Request::Observed => self.send_observed(progress),
             Request::BackedUp { name } => {
                 caller.replica.map_or_else(|| authorize(caller, &["backup"]), |_| Ok(()))?;
