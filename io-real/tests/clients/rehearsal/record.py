@@ -193,14 +193,43 @@ class Outage(Fact):
 
 @dataclass(frozen=True, kw_only=True)
 class Loss(Fact):
-    """A loss that the operator has accepted: the shard's ops after `kept_op` that were acknowledged before `time`."""
+    """The loss of a region, which has rejoined at `time`. It excuses only the texts that are a `LostEntry`.
+
+    An erasure, removal, block or deletion from after `cut` may be out of force from `promoted` until `time`.
+    """
+
+    # The standby had a copy of all that was acknowledged before this time.
+    cut: float
+    # The old region had stopped by this time, and the new one had not yet taken a write.
+    promoted: float
+    # What the promotion and the rejoin have printed.
+    shown: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
+class LostEntry(RoomFact):
+    """A line of the rejoin's file, past the fork that the promotion has printed. Its `seq` and `op` are used again.
+
+    Its text may exist nonetheless, from a retry or from the peer of a global room.
+    """
 
     shard: int
-    kept_op: int
-    # When the standby was cut off.
+    op: int
+    seq: int
+    kind: int
+    author: str
+    # None if the entry is erased, is encrypted or has no text.
+    marker: str | None
+    body: str | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class HomeserverLoss(Fact):
+    """The homeserver's return to its copy from `began`, with what only the replaced database had."""
+
     began: float
-    # What the operator was shown.
-    shown: str = ""
+    events: list[str]
+    markers: list[str]
 
 
 @dataclass(frozen=True, kw_only=True)
