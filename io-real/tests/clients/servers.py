@@ -83,6 +83,10 @@ def init(folder, *flags, **first_ports):
 class Node(Process):
     """A cluster of one node as `init` makes it, with tokens for ada and bob."""
 
+    # A program to start in place of the one under test.
+    binary = None
+    host = "127.0.0.1"
+
     def __init__(self, folder, settings=()):
         first = free_ports(5)
         init(folder, a=first)
@@ -128,7 +132,7 @@ class Node(Process):
     def spawn(self):
         flags = [f"--set={key}={value}" for key, value in self.settings.items()]
         with self.log.open("a") as log:
-            command = [BINARY, "serve", "--config", self.folder / "tigerchat.toml", *flags]
+            command = [self.binary or BINARY, "serve", "--config", self.folder / "tigerchat.toml", *flags]
             self.process = subprocess.Popen(command, stderr=log)
 
     def wait(self):
@@ -136,7 +140,7 @@ class Node(Process):
         assert self.process.poll() is None, self.log.read_text()
 
     def admin(self, path):
-        return get(f"http://127.0.0.1:{self.admin_port}{path}")
+        return get(f"http://{self.host}:{self.admin_port}{path}")
 
     def reload(self):
         """Sends SIGHUP, and returns what the node logs about it."""
@@ -195,14 +199,18 @@ class Cluster(contextlib.ExitStack):
         return found[0]
 
 
-def start_nginx(folder, http):
+def configure_nginx(folder, http, main):
+    """Returns the command that starts it."""
     kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     temporary = "".join(f"{kind}_temp_path {folder}/nginx-{kind};" for kind in kinds)
     (folder / "nginx.conf").write_text(
-        f"daemon off; master_process off; pid {folder}/nginx.pid; events {{}}"
-        f"http {{ access_log off; {temporary} {http} }}"
+        f"daemon off; {main} pid {folder}/nginx.pid; events {{}} http {{ access_log off; {temporary} {http} }}"
     )
-    return subprocess.Popen(["nginx", "-e", "stderr", "-c", folder / "nginx.conf"])
+    return ["nginx", "-e", "stderr", "-c", folder / "nginx.conf"]
+
+
+def start_nginx(folder, http):
+    return subprocess.Popen(configure_nginx(folder, http, "master_process off;"))
 
 
 class Redis(Process):

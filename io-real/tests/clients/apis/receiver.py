@@ -18,7 +18,8 @@ def new_secret():
 class Receiver(contextlib.AbstractContextManager):
     """`answer` gives the status and headers for an event. `accepted` and `attempts` have `(webhook-id, event)`."""
 
-    def __init__(self, _folder=None):
+    def __init__(self, _folder=None, host="127.0.0.1"):
+        self.host = host
         self.secret, self.port, self.accepted, self.attempts = new_secret(), free_ports(1, offset=4_005), [], []
         self.answer, self.server = lambda event: (204, {}), None
         # The headers of the last request, and what to do after those of an answer.
@@ -48,7 +49,7 @@ class Receiver(contextlib.AbstractContextManager):
         class Server(ThreadingHTTPServer):
             request_queue_size = 64
 
-        self.server = Server(("127.0.0.1", self.port), Handler)
+        self.server = Server((self.host, self.port), Handler)
         threading.Thread(target=self.server.serve_forever, args=[0.02], daemon=True).start()
 
     def stop(self):
@@ -59,7 +60,7 @@ class Receiver(contextlib.AbstractContextManager):
         self.stop()
 
     def register(self, node, more="", tenant="default"):
-        table = f'[tenants.{tenant}.webhooks.test]\nurl = "http://127.0.0.1:{self.port}/"\nsecret_file = "secret"\n'
+        table = f'[tenants.{tenant}.webhooks.test]\nurl = "http://{self.host}:{self.port}/"\nsecret_file = "secret"\n'
         node.configure(table + more, secret=self.secret + "\n")
 
     def first_deliveries(self, room):

@@ -37,26 +37,33 @@ def put(grant, data):
 
 
 class Seaweed(Process):
-    def __init__(self, folder):
+    def __init__(self, folder, host="127.0.0.1", starts=True):
         first, self.folder = free_ports(8, offset=4501), folder
-        self.port, self.url = first, f"http://127.0.0.1:{first}"
+        self.host = host
+        self.port, self.url = first, f"http://{host}:{first}"
         identity = {"name": KEY, "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Admin"]}
         (folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
-        self.command = ["weed", "server", f"-dir={folder}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3"]
+        self.command = ["weed", "server", f"-dir={folder}", f"-ip={host}", f"-ip.bind={host}", "-s3"]
         self.command += ["-master.telemetry=false", "-master.peers=none", "-master.volumeSizeLimitMB=1024"]
         self.command += ["-volume.max=1000", "-s3.port.iceberg=0", f"-s3.config={folder}/s3.json"]
         self.command += [f"-{part}.localSocket={folder}/{part}.sock" for part in ("s3", "filer")]
         for at, part in enumerate(["s3", "master", "volume", "filer"]):
             self.command += [f"-{part}.port={first + at}", f"-{part}.port.grpc={first + 4 + at}"]
-        self.start()
+        if starts:
+            self.start()
 
-    def start(self):
+    def spawn(self):
         with (self.folder / "weed.log").open("a") as log:
             self.process = subprocess.Popen(self.command, cwd=self.folder, stdout=log, stderr=log)
 
+    def start(self):
+        self.spawn()
+        self.wait()
+
+    def wait(self):
         def stores():
             assert self.process.poll() is None, (self.folder / "weed.log").read_text()
-            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port)):
+            with contextlib.suppress(OSError), socket.create_connection((self.host, self.port)):
                 self.request("PUT", "chat")
                 return self.request("PUT", "chat/ready", "--data=a") == "" and self.request("GET", "chat/ready") == "a"
 
@@ -91,11 +98,11 @@ class Bucket:
     def attachments(self):
         return {name.rsplit("/", 1)[1] for name in self.objects()}
 
-    def configure(self, node, settings=""):
+    def configure(self, node, settings="", sweep_every="200ms"):
         """Gives a node that has not started this bucket for its attachments."""
         section = f'location = "s3://{self.name}/files"\nendpoint = "{self.store.url}"\ncredentials_file = "s3"'
         credentials = f"[default]\naws_access_key_id = {KEY}\naws_secret_access_key = {SECRET}\n"
-        node.configure(f'\n[attachments]\n{section}\nsweep_every = "200ms"\n{settings}\n', s3=credentials)
+        node.configure(f'\n[attachments]\n{section}\nsweep_every = "{sweep_every}"\n{settings}\n', s3=credentials)
 
     def environment(self):
         return {"AWS_ENDPOINT_URL": self.store.url, "AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET}

@@ -13,15 +13,17 @@ from servers import PATIENCE, ROOT, Node, free_ports, wait_until
 BRIDGE = os.environ.get("TIGERCHAT_MATRIX", str(ROOT / "services/target/release/tigerchat-matrix"))
 
 
-def command(*arguments, code=0):
+def command(*arguments, code=0, binary=BRIDGE):
     """Standard output or, if a failure is expected, all output."""
-    done = subprocess.run([BRIDGE, *map(str, arguments)], capture_output=True, text=True, timeout=2 * PATIENCE)
+    done = subprocess.run([binary, *map(str, arguments)], capture_output=True, text=True, timeout=2 * PATIENCE)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr * (code != 0)
 
 
 class Bridge(Node):
     """It has a node's `metric`, `reload` and `wait`."""
+
+    binary = BRIDGE
 
     def __init__(self, folder):
         self.folder, self.config, self.log = folder, folder / "config.toml", folder / "bridge.log"
@@ -31,14 +33,14 @@ class Bridge(Node):
     def spawn(self):
         with self.log.open("a") as log:
             variables = {"TIGERCHAT_LISTEN_ADMIN": f"127.0.0.1:{self.admin_port}"}
-            self.process = subprocess.Popen([BRIDGE, "run", "--config", self.config], stderr=log, env=variables)
+            self.process = subprocess.Popen([self.binary, "run", "--config", self.config], stderr=log, env=variables)
 
     def kill(self):
         self.process.kill()
         self.process.wait()
 
     def run(self, *arguments, code=0):
-        return command(*arguments, "--config", self.config, code=code)
+        return command(*arguments, "--config", self.config, code=code, binary=self.binary)
 
     def links(self):
         return {it["room"]: it for it in json.loads(self.run("status", "--json"))["links"]}

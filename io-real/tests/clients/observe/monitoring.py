@@ -35,6 +35,9 @@ class Prometheus(Process):
         targets = [f"127.0.0.1:{node.admin_port}" for node in nodes]
         config["scrape_configs"][0].update(scrape_interval="1s", static_configs=[{"targets": targets}])
         config["rule_files"] = [str(DEPLOY / "prometheus" / name) for name in config["rule_files"]]
+        self.spawn(folder, config)
+
+    def spawn(self, folder, config):
         (folder / "prometheus.yml").write_text(yaml.dump({**config, "global": {"evaluation_interval": "1s"}}))
         self.address = f"127.0.0.1:{free_ports(1, offset=4005)}"
         flags = [f"--config.file={folder}/prometheus.yml", f"--storage.tsdb.path={folder}/tsdb", "--log.level=warn"]

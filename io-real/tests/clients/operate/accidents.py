@@ -11,8 +11,8 @@ from servers import wait_until
 class Fragile(Site):
     """With `shards`, a cluster that has a directory."""
 
-    def __init__(self, folder, shards=0, **options):
-        super().__init__(folder, flags=["--shards", shards] if shards else [], **options)
+    def __init__(self, folder, shards=0, flags=(), **options):
+        super().__init__(folder, flags=["--shards", shards, *flags] if shards else flags, **options)
         self.is_sharded = shards > 0
 
     def begin(self):

@@ -16,8 +16,8 @@ from clients import Chat
 from servers import BINARY, NO_RATE_LIMITS, PATIENCE, Member, free_ports, wait_until
 
 
-def tigerchat(*arguments):
-    return subprocess.check_output([BINARY, *map(str, arguments)], text=True, timeout=PATIENCE)
+def tigerchat(*arguments, binary=None):
+    return subprocess.check_output([binary or BINARY, *map(str, arguments)], text=True, timeout=PATIENCE)
 
 
 def make_key(path):
@@ -27,18 +27,28 @@ def make_key(path):
 class Site(contextlib.ExitStack):
     """Nodes as `init` makes them. Those whose names start with `e` are edges only."""
 
-    def __init__(self, folder, names="abc", settings=(), size="dev", flags=(), host="127.0.0.1"):
+    binary = None
+
+    def __init__(self, folder, names="abc", settings=(), size="dev", flags=(), host="127.0.0.1", binary=None):
         super().__init__()
         first = free_ports(4 * len(names))
         ports = {name: first + 4 * at for at, name in enumerate(names)}
         hosts = [f"--{'edge' if name[0] == 'e' else 'node'}={name}={host}:{port}" for name, port in ports.items()]
         flags = ["--size", size, *flags] if size else flags
-        self.id = re.search(r"cluster (\w+)", tigerchat("init", folder, *flags, *hosts))[1]
+        self.id = re.search(r"cluster (\w+)", tigerchat("init", folder, *flags, *hosts, binary=binary))[1]
         settings = {**NO_RATE_LIMITS, **dict(settings)}
         self.folder, self.settings = folder, settings
         self.nodes = {name: Member(folder, name, port, settings, host) for name, port in ports.items()}
         self.program = folder / "tigerctl"
-        self.program.symlink_to(os.path.abspath(BINARY))
+        self.use_tools(binary)
+        for node in self.nodes.values():
+            node.binary = binary
+
+    def use_tools(self, binary):
+        """Chooses the operator's program. `None` is the one under test."""
+        self.binary = binary
+        self.program.unlink(missing_ok=True)
+        self.program.symlink_to(os.path.abspath(binary or BINARY))
 
     def __getitem__(self, name):
         return self.nodes[name]

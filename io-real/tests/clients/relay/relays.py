@@ -7,15 +7,14 @@ import subprocess
 import tomllib
 
 from accidents import Fragile
-from operated import Site
 from servers import PATIENCE, ROOT, Node, get, wait_until
 
 RELAY = os.environ.get("TIGERCHAT_RELAY", str(ROOT / "services/target/release/tigerchat-relay"))
 
 
-def command(*arguments, code=0):
+def command(*arguments, code=0, binary=RELAY):
     """Standard output or, if a failure is expected, all output."""
-    done = subprocess.run([RELAY, *map(str, arguments)], capture_output=True, text=True, timeout=PATIENCE)
+    done = subprocess.run([binary, *map(str, arguments)], capture_output=True, text=True, timeout=PATIENCE)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr * (code != 0)
 
@@ -24,8 +23,7 @@ class Region(Fragile):
     """`inside` enters its network namespace."""
 
     def __init__(self, folder, name, peers, inside=contextlib.nullcontext, names="a", **options):
-        # `Fragile` takes no flags for `init`.
-        Site.__init__(self, folder, names=names, settings={"tls.plaintext": "always"}, **options)
+        super().__init__(folder, names=names, settings={"tls.plaintext": "always"}, **options)
         self.name, self.inside = name, inside
         table = f"\n[global_rooms]\nregion = {name!r}\npeers = {peers!r}\n"
         self.edit_all(lambda text: text if "global_rooms" in tomllib.loads(text) else text + table)

@@ -15,9 +15,9 @@ from servers import PATIENCE, ROOT, Node, free_ports, wait_until
 SEARCH = os.environ.get("TIGERCHAT_SEARCH", str(ROOT / "services/target/release/tigerchat-search"))
 
 
-def command(*arguments, code=0):
+def command(*arguments, code=0, binary=SEARCH):
     """Standard output or, if a failure is expected, all output."""
-    done = subprocess.run([SEARCH, *map(str, arguments)], capture_output=True, text=True, timeout=PATIENCE)
+    done = subprocess.run([binary, *map(str, arguments)], capture_output=True, text=True, timeout=PATIENCE)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr * (code != 0)
 
@@ -37,13 +37,15 @@ def post(port, token, body, headers=(), method="POST", path="/v1/search"):
 class Service(Node):
     """It has a node's `metric`, `reload` and `wait`."""
 
+    binary = SEARCH
+
     def __init__(self, folder):
         self.folder, self.config, self.log = folder, folder / "search.toml", folder / "search.log"
         self.port = free_ports(2, offset=4807)
         self.admin_port = self.port + 1
 
     def init(self, *flags):
-        return command("init", self.folder, f"--listen=127.0.0.1:{self.port}", *flags)
+        return command("init", self.folder, f"--listen=127.0.0.1:{self.port}", *flags, binary=self.binary)
 
     def edit(self, old, new):
         assert old in self.config.read_text()
@@ -52,7 +54,7 @@ class Service(Node):
     def spawn(self):
         with self.log.open("a") as log:
             variables = {"TIGERCHAT_LISTEN_ADMIN": f"127.0.0.1:{self.admin_port}"}
-            self.process = subprocess.Popen([SEARCH, "run", "--config", self.config], stderr=log, env=variables)
+            self.process = subprocess.Popen([self.binary, "run", "--config", self.config], stderr=log, env=variables)
         return self
 
     def kill(self):

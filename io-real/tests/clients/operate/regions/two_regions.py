@@ -34,10 +34,12 @@ class Regions(Fragile):
         first = free_ports(4 * len(WEST), offset=4100)
         ports = {name: first + 4 * at for at, name in enumerate(WEST)}
         hosts = [f"--node={name}={self.hosts[1]}:{port}" for name, port in ports.items()]
-        assert "region add west" in tigerchat("init", self.folder, "--add", "--region", "west", *hosts)
+        printed = tigerchat("init", self.folder, "--add", "--region", "west", *hosts, binary=self.binary)
+        assert "region add west" in printed
         added = {name: Member(self.folder, name, port, self.settings, self.hosts[1]) for name, port in ports.items()}
         self.nodes = self.nodes | added
         for name in WEST:
+            self[name].binary = self.binary
             self.spawn(name)
 
     def region(self, *arguments, **options):
