@@ -80,9 +80,9 @@ class Stage(contextlib.ExitStack):
         self.start_clusters()
         self.init_services()
         self.enter_context(self.homeserver.spawn())
+        self.site.region("add", "west")
         self.site.ctl("tenant", "create", "acme", "--timeout", f"{PATIENCE}s")
         self.site.ctl("tenant", "update", "default", "--timeout", f"{PATIENCE}s")
-        self.site.region("add", "west")
         self.open_to_clients()
 
         self.store.wait()
