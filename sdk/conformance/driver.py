@@ -40,19 +40,21 @@ class Driver(contextlib.AbstractContextManager):
     def read(self):
         try:
             for text in self.process.stdout:
-                line = json.loads(text)
-                with self.changed:
-                    if line["type"] == "token_request" and (answer := self.tokens()):
-                        # From another thread, because the test may be blocked in a write until this one reads on.
-                        threading.Thread(target=self.answer, args=(answer,), daemon=True).start()
-                    self.lines.append(line)
-                    if line["type"] in ("result", "error"):
-                        self.outcomes[int(line["id"])] = line
-                    self.changed.notify_all()
+                self.receive(json.loads(text))
         finally:
             with self.changed:
                 self.has_exited = True
                 self.changed.notify_all()
+
+    def receive(self, line):
+        with self.changed:
+            if line["type"] == "token_request" and (answer := self.tokens()):
+                # From another thread, because the test may be blocked in a write until this one reads on.
+                threading.Thread(target=self.answer, args=(answer,), daemon=True).start()
+            self.lines.append(line)
+            if line["type"] in ("result", "error"):
+                self.outcomes[int(line["id"])] = line
+            self.changed.notify_all()
 
     def answer(self, answer):
         with contextlib.suppress(BrokenPipeError, ValueError):

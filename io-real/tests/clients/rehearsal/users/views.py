@@ -15,7 +15,7 @@ class ViewMessage:
 
 @dataclass(frozen=True)
 class View:
-    """A user's timeline of a room, which was open throughout the run, and has been paged back to its start."""
+    """A user's timeline of a room, which has been open since the application started, paged back to its start."""
 
     tenant: str
     user: str
