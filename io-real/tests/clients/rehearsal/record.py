@@ -105,6 +105,8 @@ class Erasure(RoomFact):
     """The acknowledgement of an erasure. `seq` is that of the erasure's own entry."""
 
     marker: str
+    # The id of a Matrix user's redaction.
+    event: str | None = None
     seq: int | None = None
     shard: int | None = None
     op: int | None = None
@@ -171,6 +173,23 @@ class ForbiddenRead(RoomFact):
     method: str
     error: str | None
     began: float
+
+
+@dataclass(frozen=True, kw_only=True)
+class Link(RoomFact):
+    """A room's link to Matrix. The Matrix user with `reader_token` can read all that is sent from now on."""
+
+    matrix_room: str
+    reader_token: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class DeviceView(RoomFact):
+    """A device's final timeline of an encrypted room: the markers of its current texts, and of its decrypted files."""
+
+    device: str
+    texts: list[str]
+    files: list[str]
 
 
 @dataclass(frozen=True, kw_only=True)
