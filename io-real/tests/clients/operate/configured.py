@@ -50,7 +50,7 @@ def list_tenant(site, name, number):
     site.edit_all(lambda text: f"{text}\n[tenants.{name}]\nid = {number}\n{key_table(name, 'main', name + '.key')}")
 
 
-def add_host(site, name, kind):
+def add_host(site, name, kind, adds=True):
     """Creates and starts a node or an edge. As on other hosts, the files of the running nodes stay as they are."""
     port, files = free_ports(4, offset=4100), {config(site, it): config(site, it).read_text() for it in site.nodes}
     printed = tigerchat("init", site.folder, "--add", f"--{kind}={name}=127.0.0.1:{port}")
@@ -58,7 +58,7 @@ def add_host(site, name, kind):
         path.write_text(text)
     site.nodes = {**site.nodes, name: Member(site.folder, name, port, site.settings)}
     site.spawn(name)
-    if kind == "node":
+    if kind == "node" and adds:
         site.ctl("node", "add", name, "--timeout", f"{PATIENCE}s")
     return printed
 

@@ -40,6 +40,19 @@ def test_one_command_adds_a_tenant_to_all_edges(site):
     assert "with a letter" in site.ctl("tenant", "create", "../x", code=1)
 
 
+def test_changes_do_not_wait_for_a_started_node_that_is_not_added_yet(tmp_path):
+    with Site(tmp_path / "cluster", "a", flags=["--shards", 1]) as site:
+        site.start()
+        add_host(site, "b", "node", adds=False)
+        wait_until("the new node runs", lambda: site["b"].admin("/livez"))
+
+        site.ctl("tenant", "create", "acme", "--timeout", f"{PATIENCE}s")
+        site.ctl("node", "rotate-key", "operator", "--timeout", f"{PATIENCE}s")
+
+        site.ctl("node", "add", "b", "--timeout", f"{PATIENCE}s")
+        accepts(site["b"], site["a"].mint("ada", "--tenant", "acme"))
+
+
 def test_a_tenant_key_is_added_and_withdrawn_and_further_keys_of_a_file_apply(site):
     site.ctl("tenant", "create", "shop")
     keys, further = [Key("RS256"), Key("ES256")], Key("EdDSA")

@@ -31,11 +31,21 @@ pub(super) fn require_extended(fleet: &mut Fleet) -> Result<(), FleetError> {
     Ok(())
 }
 
+/// Whether a command must wait for a node that has version `held` of the directory to get version `wanted`.
+///
+/// A node that has started, but has not been added, has no directory, and the others refuse its links.
+pub(super) fn is_behind(fleet: &Fleet, name: &str, held: u64, wanted: u64) -> bool {
+    let has_replicas = fleet.node(name).is_ok_and(|node| node.replica.is_some());
+    let awaits_addition = held == 0 && has_replicas && fleet.directory().node_named(name).is_none();
+    held < wanted && !awaits_addition
+}
+
 /// Waits until the nodes that are up have applied our version of the directory.
 pub(super) fn await_adoption(fleet: &mut Fleet, timeout: Duration) -> Result<(), FleetError> {
     let version = fleet.directory().version;
     let mut look = |fleet: &mut Fleet| {
-        let behind = in_force(&mut fleet.remotes).into_iter().find(|(_, node)| node.version < version);
+        let nodes = in_force(&mut fleet.remotes);
+        let behind = nodes.into_iter().find(|(name, node)| is_behind(fleet, name, node.version, version));
         Ok(behind.map(|(name, node)| {
             format!("waiting for node {name} to apply the change. {}", node.problems.join(". "))
         }))

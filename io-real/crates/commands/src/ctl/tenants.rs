@@ -51,7 +51,11 @@ pub(crate) fn create(fleet: &mut Fleet, path: &Path, args: &TenantCreate) -> Res
             return Ok(Some(format!("tenant {name} waits for its shards")));
         }
         // A client may connect to any node next.
-        let is_behind = |node: &&Seen| node.report.as_ref().is_some_and(|it| it.version < directory.version);
+        let is_behind = |node: &&Seen| {
+            node.report
+                .as_ref()
+                .is_some_and(|it| roster::is_behind(fleet, &node.name, it.version, directory.version))
+        };
         Ok(nodes
             .iter()
             .find(is_behind)
