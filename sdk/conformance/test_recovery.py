@@ -8,17 +8,24 @@ PIPELINE = 8
 
 
 def test_recovered_shard(launch, user, tmp_path):
-    with Cluster(tmp_path / "cluster", edges=("d",), shards=2) as cluster, Proxy(cluster.edges) as proxy:
+    with (
+        Cluster(tmp_path / "cluster", edges=("d",), shards=2) as cluster,
+        Proxy(cluster.edges) as proxy,
+        Proxy(cluster.edges) as tunnel,
+    ):
         cluster.start()
         cluster.ctl("wait")
         shards = {room: cluster.call("room_open", room=room)["shard"] for room in map(str, range(24))}
         other = next(room for room in shards if shards[room] == 1)
-        quiet, busy, waiting, filler = [room for room in shards if shards[room] == 2][:4]
+        quiet, busy, waiting, filler, changed = [room for room in shards if shards[room] == 2][:5]
         client, (survivor, *lost) = launch(), cluster.replicas
         client.send("connect", edges=proxy.urls, verify=True)
         for room in (other, quiet, busy):
             cluster.publish(room, "kept")
             client.subscribe(room)
+        editor = launch()
+        editor.send("connect", edges=tunnel.urls)
+        kept = editor.do("publish", room=changed, body="kept")["seq"]
 
         # These commit only with the survivor, whose file proves no more than that all but its last PIPELINE ops
         # are committed. With fewer, the fork could precede the entries above.
@@ -29,6 +36,10 @@ def test_recovered_shard(launch, user, tmp_path):
         cluster.publish(busy, "lost", "lost")
         cluster.publish(other, "kept too")
         client.wait_for_entry(busy, 3)
+        reused = editor.do("publish", room=changed, body="lost")["seq"]
+        editor.take_offline(tunnel)
+        late_erasure = editor.change("erase", changed, reused)
+        late_edit = editor.change("edit", changed, kept, body="edited")
         proxy.on_frame = lambda link, message: "publish" in message
         sent = {room: client.publish(room, ["in doubt"]) for room in (waiting, other)}
         wait_until("they are committed", lambda: all(messages(cluster, room, user) for room in sent))
@@ -61,3 +72,10 @@ def test_recovered_shard(launch, user, tmp_path):
             assert_stored(cluster, client, room, user, bodies)
         for room in (other, quiet):
             assert_received(cluster, client, room)
+
+        # The queued erasure must not reach the user's message that has taken the lost one's place.
+        assert int(client.do("publish", room=changed, body="new")["seq"]) == int(reused)
+        tunnel.heal()
+        assert editor.error(late_erasure) == (14010, "position_retracted")
+        editor.result(late_edit)
+        assert [entry.get("body") for entry in cluster.history(changed)] == ["kept", "new", "edited"]

@@ -35,6 +35,8 @@ type Message struct {
 	Target uint64       `json:"target,string,omitzero"`
 	Emoji  string       `json:"emoji,omitzero"`
 	Remove bool         `json:"remove,omitzero"`
+	// Cluster is the id under which the client has seen Target. A recovery can give that number to another message.
+	Cluster string `json:"cluster,omitzero"`
 	// User and Tenant are the entry's owner, once the client knows them.
 	User   string `json:"user,omitzero"`
 	Tenant uint32 `json:"tenant,omitzero"`
@@ -119,8 +121,9 @@ func (m Message) wire() any {
 		Seq         uint64          `json:"seq,string,omitzero"`
 		Emoji       string          `json:"emoji,omitzero"`
 		Remove      bool            `json:"remove,omitzero"`
+		Cluster     string          `json:"cluster,omitzero"`
 	}{
 		m.Room, m.Key, m.Parent, m.ExpectSeq, m.Epoch, m.Mentions, m.Attachments, json.RawMessage(m.Body),
-		m.MentionRoom, m.Target, m.Emoji, m.Remove,
+		m.MentionRoom, m.Target, m.Emoji, m.Remove, m.Cluster,
 	}
 }

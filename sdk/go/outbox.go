@@ -118,6 +118,11 @@ func (c *Client) Enqueue(ctx context.Context, room string, body any, options ...
 
 func (c *Client) enqueue(ctx context.Context, message Message) (*Pending, error) {
 	message.KnownEpoch = c.knownEpoch(message.Room)
+	if message.Method != "" {
+		c.mu.Lock()
+		message.Cluster = c.cluster
+		c.mu.Unlock()
+	}
 	return c.outbox.enqueue(ctx, &Pending{message: message, hasCaller: true})
 }
 

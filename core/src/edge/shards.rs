@@ -301,10 +301,27 @@ impl Shards {
     ) -> Result<Option<Box<PositionCheck>>, Refusal> {
         let Since::Position { seq, origin: Some(origin), .. } = since else { return Ok(None) };
         let seen = origin.cluster.unwrap_or(env.cluster());
-        let forks = self.forks_since(env, tenant, seen)?;
-        let inherited =
-            env.routing.splits().ancestry(shard).filter_map(|split| env.lineage().before_split(seen, split));
-        let fork = forks.ok_or(ErrorCode::ClusterReplaced)?.get(&shard).copied();
-        Ok(PositionCheck::new(*seq, origin.chain, inherited.chain(fork).min()))
+        let forks = self.forks_since(env, tenant, seen)?.ok_or(ErrorCode::ClusterReplaced)?;
+        Ok(PositionCheck::new(*seq, origin.chain, earliest_fork(env, shard, seen, &forks)))
     }
+
+    /// The last op that a shard has certainly kept of the history with the id `seen`, or `None` if it has kept all.
+    /// Nothing is certain about the history of another cluster.
+    pub(crate) fn kept_op(
+        &self,
+        env: &Env,
+        tenant: TenantId,
+        shard: ShardId,
+        seen: ClusterId,
+    ) -> Result<Option<u64>, Refusal> {
+        let forks = self.forks_since(env, tenant, seen)?;
+        Ok(forks.map_or(Some(0), |forks| earliest_fork(env, shard, seen, &forks)))
+    }
+}
+
+/// The lowest op at which a shard has forked since the id `seen`, also as part of a shard from which it was split.
+fn earliest_fork(env: &Env, shard: ShardId, seen: ClusterId, forks: &Forks) -> Option<u64> {
+    let inherited =
+        env.routing.splits().ancestry(shard).filter_map(|split| env.lineage().before_split(seen, split));
+    inherited.chain(forks.get(&shard).copied()).min()
 }

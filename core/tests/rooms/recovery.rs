@@ -94,6 +94,33 @@ fn h53_a_fork_ends_connections_and_an_earlier_id_is_told_its_op() {
 }
 
 #[test]
+fn a_change_of_a_lost_message_does_not_reach_the_message_that_has_its_sequence() {
+    let mut harness = harness();
+    let (mut ada, _) = team(&mut harness);
+    let kept = ada.send(&mut harness, "team", "kept");
+    lose(&mut harness, |harness| ada.send_many(harness, "team", "lost", 1));
+    let mut ada = harness.user(0, "ada");
+    let reused = ada.send(&mut harness, "team", "new");
+    assert_eq!(reused, kept + 1);
+
+    for (method, mut params) in [
+        ("edit", json!({"room": "team", "body": "edited"})),
+        ("react", json!({"room": "team", "emoji": "+1"})),
+        ("erase", json!({"room": "team"})),
+    ] {
+        let mut error_of = |seq, cluster| {
+            params["seq"] = json!(seq);
+            params["cluster"] = json!(hex(cluster));
+            ada.call(&mut harness, method, params.clone()).err().map(|error| error["name"].clone())
+        };
+        assert_eq!(error_of(reused, CLUSTER), Some(json!("position_retracted")), "{method}");
+        assert_eq!(error_of(kept, ClusterId(7)), Some(json!("position_retracted")), "{method}");
+        assert_eq!(error_of(kept, CLUSTER), None, "{method}");
+        assert_eq!(error_of(reused, FORKED), None, "{method}");
+    }
+}
+
+#[test]
 fn h53_each_position_resumes_or_is_told_the_first_retracted_entry() {
     for written in 0..5 {
         let mut harness = harness();

@@ -365,6 +365,9 @@ pub struct EditRequest {
     /// In an encrypted room, the sequence of its latest fence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub basis: Option<u64>,
+    /// The cluster id under which the client has seen `seq`. An entry past a later fork is not changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -385,6 +388,9 @@ pub struct EraseRequest {
     /// The head that the room must have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expect_seq: Option<u64>,
+    /// The cluster id under which the client has seen `seq`. An entry past a later fork is not changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -409,6 +415,9 @@ pub struct ReactRequest {
     /// The head that the room must have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expect_seq: Option<u64>,
+    /// The cluster id under which the client has seen `seq`. An entry past a later fork is not changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
 }
 
 /// Give at most one of `from`, `before`, `around` and the times. Without any, the page has the newest entries.

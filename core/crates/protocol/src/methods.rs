@@ -186,11 +186,11 @@ methods! {
     Receipt         receipt           Room       Read          ()            (Repeatable)
         [room seq floor floors consistency epoch]
     Edit            edit              Room       Write         ()            (Keyed Queued Conditional)
-        [room key idempotency_key seq body epoch expect_seq mentions basis]
+        [room key idempotency_key seq body epoch expect_seq mentions basis cluster]
     Erase           erase             Room       Write         ()            (Keyed Queued Conditional)
-        [room key idempotency_key seq epoch expect_seq]
+        [room key idempotency_key seq epoch expect_seq cluster]
     React           react             Room       Write         ()            (Keyed Queued Conditional)
-        [room key idempotency_key seq emoji remove epoch expect_seq]
+        [room key idempotency_key seq emoji remove epoch expect_seq cluster]
     RoomOpen        room_open         Room       WriteOrManage ()            (Repeatable)
         [room]
     RoomCreate      room_create       Room       Manage        ()            (Keyed Queued)

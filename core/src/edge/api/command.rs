@@ -34,6 +34,8 @@ pub(crate) struct Command<'a> {
     /// Empty unless the method applies to a room.
     pub(crate) room: Cow<'a, str>,
     pub(crate) conditions: Conditions,
+    /// The cluster id under which the client has seen the entry that the command changes.
+    pub(crate) seen_in: Option<ClusterId>,
     pub(crate) request: Request<'a>,
 }
 
@@ -43,11 +45,20 @@ pub(crate) struct Conditions {
     pub(crate) epoch: Option<u64>,
     pub(crate) head: Option<u64>,
     pub(crate) basis: Option<u64>,
+    /// The last op that the shard has kept of the history in which the client has seen the entry that it names.
+    pub(crate) kept_op: Option<u64>,
 }
 
 impl<'a> Command<'a> {
     pub(crate) fn new(method: Method, room: &'a str, request: Request<'a>) -> Self {
-        Self { method, acting: None, room: room.into(), conditions: Conditions::default(), request }
+        Self {
+            method,
+            acting: None,
+            room: room.into(),
+            conditions: Conditions::default(),
+            seen_in: None,
+            request,
+        }
     }
 
     pub(crate) fn ping() -> Self {
@@ -75,6 +86,8 @@ impl<'a> Command<'a> {
                 conditions.head = members.number("expect_seq")?;
             }
         }
+        let changes_entry = matches!(method, Method::Edit | Method::Erase | Method::React);
+        let seen_in = if changes_entry { super::validate::cluster(members)? } else { None };
         if id == 0 && method != Method::Ping {
             return Err(Refusal::bad_id());
         }
@@ -86,7 +99,7 @@ impl<'a> Command<'a> {
             }
             (acting, _) => acting,
         };
-        Ok(Self { method, acting, room, conditions, request })
+        Ok(Self { method, acting, room, conditions, seen_in, request })
     }
 }
 

@@ -465,7 +465,7 @@ fn consistency_with_fail_fast(members: &dyn Arguments<'_>) -> Result<Consistency
     Ok(Consistency { fails_fast: members.flag("fail_fast")? == Some(true), ..consistency(members)? })
 }
 
-fn cluster(members: &dyn Arguments<'_>) -> Result<Option<ClusterId>, Refusal> {
+pub(super) fn cluster(members: &dyn Arguments<'_>) -> Result<Option<ClusterId>, Refusal> {
     let id = members.text("cluster")?.map(|text| u128::from_str_radix(&text, 16).map(ClusterId));
     id.transpose().map_err(|_| Refusal::of_member("cluster", "must be hexadecimal"))
 }

@@ -108,11 +108,14 @@ impl Call<'_> {
 
     pub(super) fn entry_read<'a>(&self, answer: &Answer<'a>) -> Result<MessageEvent<'a>, Refusal> {
         self.check_answer(answer)?;
-        answer
-            .entries()
-            .next()
-            .map(|it| it.message)
-            .ok_or(Refusal::at(ErrorCode::PositionAhead, answer.head.head))
+        let entry = answer.entries().next().map(|it| it.message);
+        let entry = entry.ok_or(Refusal::at(ErrorCode::PositionAhead, answer.head.head))?;
+
+        // A fork gives the sequence of a lost entry to another one, which the client does not mean.
+        if self.conditions.kept_op.is_some_and(|kept| entry.op > kept) {
+            return Err(Refusal::at(ErrorCode::PositionRetracted, entry.seq));
+        }
+        Ok(entry)
     }
 
     /// The entry that was read, if it is a message that has not been erased.

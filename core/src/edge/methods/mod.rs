@@ -159,7 +159,7 @@ impl<'a> Call<'a> {
 
     /// The client's conditions.
     fn guard(&self) -> Guard<'static> {
-        let Conditions { epoch, head, basis } = self.conditions;
+        let Conditions { epoch, head, basis, .. } = self.conditions;
         Guard { epoch, head, basis, ..Guard::default() }
     }
 

@@ -178,6 +178,9 @@ impl Edge {
             },
             Scope::Room | Scope::Direct => self.env.routing.route(user.tenant, &command.room)?,
         };
+        if let Some(seen) = command.seen_in {
+            command.conditions.kept_op = self.shards.kept_op(&self.env, user.tenant, shard, seen)?;
+        }
         // A replica of an earlier release would drop the whole request that has such a name.
         if !self.open(shard).upstream.support.rules().long_names && has_long_name(&user, &command.request) {
             return Err(Refusal::long_name_pending());

@@ -496,6 +496,8 @@ pub struct EditRequest {
     pub mentions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "8")]
     pub basis: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "13")]
+    pub cluster: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EraseRequest {
@@ -511,6 +513,8 @@ pub struct EraseRequest {
     pub epoch: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "15")]
     pub expect_seq: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "13")]
+    pub cluster: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReactRequest {
@@ -530,6 +534,8 @@ pub struct ReactRequest {
     pub epoch: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "15")]
     pub expect_seq: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "13")]
+    pub cluster: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoryRequest {
@@ -2053,9 +2059,9 @@ source!(MembersRequest: room after limit floors consistency);
 source!(MemberSetRequest: room key idempotency_key user role muted epoch expect_seq);
 source!(MemberRemoveRequest: room key idempotency_key user epoch expect_seq);
 source!(PublishRequest: room key idempotency_key body parent expect_seq epoch mentions basis attachments mention_room);
-source!(EditRequest: room key idempotency_key seq body epoch expect_seq mentions basis);
-source!(EraseRequest: room key idempotency_key seq epoch expect_seq);
-source!(ReactRequest: room key idempotency_key seq emoji remove epoch expect_seq);
+source!(EditRequest: room key idempotency_key seq body epoch expect_seq mentions basis cluster);
+source!(EraseRequest: room key idempotency_key seq epoch expect_seq cluster);
+source!(ReactRequest: room key idempotency_key seq emoji remove epoch expect_seq cluster);
 source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency epoch order after replies around_unread fail_fast);
 source!(ReadRequest: room seq epoch thread);
 source!(PresenceRequest: room after limit floors consistency);

@@ -320,7 +320,7 @@ impl Generator {
                     .extend(context.floors.0.iter().filter(|(shard, _)| name == "floors" || **shard == 1));
                 Some(if name == "floor" { json!(call.floors.of(1)) } else { call.floors.to_json() })
             }
-            "floor" | "floors" => None,
+            "floor" | "floors" | "cluster" => None,
             "consistency" => {
                 self.percent(40).then(|| self.pick(&["linearizable", "linearizable", "local"]).into())
             }

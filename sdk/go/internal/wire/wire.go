@@ -233,6 +233,8 @@ type EditRequest struct {
 	Mentions []string `json:"mentions,omitzero"`
 	// In an encrypted room, the sequence of its latest fence.
 	Basis *uint64 `json:"basis,string,omitzero"`
+	// The cluster id under which the client has seen `seq`. An entry past a later fork is not changed.
+	Cluster *string `json:"cluster,omitzero"`
 }
 
 type EraseRequest struct {
@@ -246,6 +248,8 @@ type EraseRequest struct {
 	Epoch *uint64 `json:"epoch,string,omitzero"`
 	// The head that the room must have.
 	ExpectSeq *uint64 `json:"expect_seq,string,omitzero"`
+	// The cluster id under which the client has seen `seq`. An entry past a later fork is not changed.
+	Cluster *string `json:"cluster,omitzero"`
 }
 
 type ReactRequest struct {
@@ -262,6 +266,8 @@ type ReactRequest struct {
 	Epoch *uint64 `json:"epoch,string,omitzero"`
 	// The head that the room must have.
 	ExpectSeq *uint64 `json:"expect_seq,string,omitzero"`
+	// The cluster id under which the client has seen `seq`. An entry past a later fork is not changed.
+	Cluster *string `json:"cluster,omitzero"`
 }
 
 // Give at most one of `from`, `before`, `around` and the times. Without any, the page has the newest entries.

@@ -305,6 +305,8 @@ export interface EditRequest {
   mentions?: readonly string[];
   /** In an encrypted room, the sequence of its latest fence. */
   basis?: U64Like;
+  /** The cluster id under which the client has seen `seq`. An entry past a later fork is not changed. */
+  cluster?: string;
 }
 
 export interface EraseRequest {
@@ -318,6 +320,8 @@ export interface EraseRequest {
   epoch?: U64Like;
   /** The head that the room must have. */
   expect_seq?: U64Like;
+  /** The cluster id under which the client has seen `seq`. An entry past a later fork is not changed. */
+  cluster?: string;
 }
 
 export interface ReactRequest {
@@ -334,6 +338,8 @@ export interface ReactRequest {
   epoch?: U64Like;
   /** The head that the room must have. */
   expect_seq?: U64Like;
+  /** The cluster id under which the client has seen `seq`. An entry past a later fork is not changed. */
+  cluster?: string;
 }
 
 /** Give at most one of `from`, `before`, `around` and the times. Without any, the page has the newest entries. */

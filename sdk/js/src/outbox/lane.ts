@@ -98,11 +98,11 @@ export class Lane {
   }
 
   #send(item: Item, link: Link): void {
-    const { method, params, key, epoch } = item.entry;
+    const { method, params, key, epoch, cluster } = item.entry;
     this.#inFlight++;
     this.#last = item;
     item.attempts++;
-    const keyed = { ...params, key, ...(item.toHeadOn === link && { seq: undefined }) };
+    const keyed = { cluster, ...params, key, ...(item.toHeadOn === link && { seq: undefined }) };
     link.send<Committed>(method, withEpoch(method, keyed, link.checksConditions ? epoch : undefined), (outcome) => {
       this.#inFlight--;
       if (!(outcome instanceof TigerChatError)) {

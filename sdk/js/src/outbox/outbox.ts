@@ -120,6 +120,7 @@ export class Outbox {
     checkConditions(method, params);
     const copy = snapshot(params);
     const epoch = this.#epochFor(params, failed);
+    const cluster = method === "publish" || method === "read" ? undefined : (failed ?? this.#connection).cluster;
     this.#early++;
     try {
       // What an earlier run has left goes first.
@@ -130,7 +131,7 @@ export class Outbox {
     if (this.#connection.state.status === "closed") throw this.#closedError();
     const key = method === "read" ? undefined : this.#connection.link && makeKey(this.#connection.now());
     const { user, tenant } = this.#connection;
-    const entry = { id: key ?? makeKey(Date.now()), key, user, tenant: tenant ?? failed?.tenant, epoch, replaces: failed?.id, method, params: copy } as OutboxEntry;
+    const entry = { id: key ?? makeKey(Date.now()), key, user, tenant: tenant ?? failed?.tenant, epoch, ...(cluster && { cluster }), replaces: failed?.id, method, params: copy } as OutboxEntry;
     return new Promise((resolve, reject) => {
       const item = this.#enqueue(entry);
       item.toHeadOn = toHeadOn;

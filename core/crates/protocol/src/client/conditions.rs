@@ -44,6 +44,7 @@ pub(super) struct Target {
     global: Option<Json>,
     encrypted: Option<Json>,
     basis: Option<IgnoredAny>,
+    cluster: Option<IgnoredAny>,
     #[serde(deserialize_with = "json::optional_number")]
     pub(super) epoch: Option<u64>,
     #[serde(deserialize_with = "json::optional_number")]
@@ -145,6 +146,17 @@ pub fn needs_global(params: &Json) -> bool {
 #[must_use]
 pub fn needs_encryption(params: &Json) -> bool {
     Target::of(params).needs_encryption()
+}
+
+/// Adds the cluster's id to a change of an entry, because a fork can give the entry's sequence to another entry.
+pub(super) fn bind_cluster(method: &str, params: Json, target: &Target, cluster: Option<&String>) -> Json {
+    let is_unbound_change =
+        ["edit", "react", "erase"].contains(&method) && target.seq.is_some() && target.cluster.is_none();
+    let Some(cluster) = cluster.filter(|_| is_unbound_change) else { return params };
+
+    // It comes last, because a bound epoch must stay the first field.
+    let fields = params.as_str().trim_end().strip_suffix('}').expect("it is an object");
+    Json::from_text(format!(r#"{fields},"cluster":{}}}"#, json::quoted(cluster))).expect("it has a sequence")
 }
 
 /// An object of parameters as it is sent, with the session's key if there is one.

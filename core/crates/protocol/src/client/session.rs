@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::calls::Calls;
-use super::conditions::Target;
+use super::conditions::{Target, bind_cluster};
 use super::config::Config;
 use super::connection::{Connection, End};
 use super::context::{Context, Purpose};
@@ -87,6 +87,7 @@ impl Session {
             .filter(|_| method == "room_create")
             .for_each(|room| self.cx.epochs.forget(room, None));
         let params = self.cx.epochs.bind(params, &mut target);
+        let params = bind_cluster(method, params, &target, self.cx.cluster.current());
         let write = QueuedWrite { ticket, method: method.into(), params, key: None };
         self.outbox.add(self.cx.now, write.clone(), target)?;
         self.cx.emit(Output::Save(write));
