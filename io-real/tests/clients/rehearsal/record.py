@@ -310,7 +310,7 @@ class Record:
                     print(json.dumps({"fact": type(fact).__name__, **dataclasses.asdict(fact)}), file=file)
         return fact
 
-    def all(self, kind: type[F], **fields: object) -> list[F]:
+    def all(self, kind: type[F], /, **fields: object) -> list[F]:
         """The facts of this kind whose fields have these values."""
         with self._lock:
             facts = [fact for fact in self._facts if isinstance(fact, kind)]
