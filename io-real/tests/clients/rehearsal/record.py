@@ -16,7 +16,7 @@ from typing import Any, Literal, Self, TypeVar
 
 # Without vowels, search finds no ending to remove.
 LETTERS = "bcdfghjklmnpqrtvwxz"
-MARKER = re.compile(f"zq[{LETTERS}]{{14}}q")
+MARKER = re.compile(f"zq[{LETTERS}]{{26}}q")
 RoomKind = Literal["direct", "private", "large", "global", "linked", "encrypted", "probe"]
 
 
@@ -252,6 +252,22 @@ class HomeserverLoss(Fact):
 
 
 @dataclass(frozen=True, kw_only=True)
+class Streamed(RoomFact):
+    """An entry that the backend has received from the change stream, which it follows throughout the run."""
+
+    seq: int
+    chain: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class StreamRestart(Fact):
+    """The refusal of the backend's cursor, after which it reads the tenant's change stream from its start."""
+
+    tenant: str
+    error: str
+
+
+@dataclass(frozen=True, kw_only=True)
 class AlertSample(Fact):
     firing: list[str]
 
@@ -318,4 +334,4 @@ class Record:
 
     def new_marker(self) -> str:
         """A random word, so that an index cannot store it as a short difference from another marker."""
-        return "zq" + "".join(secrets.choice(LETTERS) for _ in range(14)) + "q"
+        return "zq" + "".join(secrets.choice(LETTERS) for _ in range(26)) + "q"

@@ -1,0 +1,116 @@
+"""The rules that compare what was read with the readers' rights."""
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator
+
+from rehearsal.checks.findings import Finding, require
+from rehearsal.expected import Expected, Text, path_of
+from rehearsal.observe.observed import Observed
+from rehearsal.record import Deletion, ForbiddenRead, Loss, Membership, Record, Room, Shown
+
+# The kinds of rooms whose texts may be in a store. The other stores serve all rooms.
+ROOM_KINDS_BY_STORE = {"peer": ("global",), "bridge": ("linked",), "logs": ()}
+
+Change = Membership | Deletion
+
+
+class Rights:
+    def __init__(self, record: Record) -> None:
+        self.losses = record.all(Loss)
+        self.changes: dict[str, list[Change]] = defaultdict(list)
+        for change in record.all(Change):
+            self.changes[change.user].append(change)
+
+    def last_change(self, room: Room, user: str, time: float) -> Change | None:
+        """The latest change of the user's right to the room that had begun by `time`."""
+        changes = [it for it in self.changes[user] if it.tenant == room.tenant and it.began <= time]
+        deletions = [it for it in changes if isinstance(it, Deletion)]
+        memberships = [it for it in changes if isinstance(it, Membership) and it.room == room.room]
+
+        # A deletion changes nothing for a user who has no right to the room.
+        membership = memberships[-1] if memberships and not room.is_open else None
+        return deletions[0] if deletions and grants(room, user, membership) else membership
+
+    def loss_of(self, change: Change | None) -> Loss | None:
+        """The loss that may have suspended the change until its rejoin (docs/operating/lost-changes.md)."""
+        return next((it for it in self.losses if change and it.cut < change.time and change.began < it.promoted), None)
+
+    def allow(self, room: Room, shown: Shown, text: Text | None) -> bool:
+        change = self.last_change(room, shown.user, shown.time)
+        if grants(room, shown.user, change):
+            return True
+        if not change:
+            return False
+
+        # An entry from before the removal may arrive after it.
+        if loss := self.loss_of(change):
+            return not text or text.attempt.time < max(loss.time, change.time)
+        if isinstance(change, Membership) and change.seq and shown.seq:
+            return shown.seq <= change.seq
+        return not text or text.attempt.time < change.time
+
+
+def grants(room: Room, user: str, last_change: Change | None) -> bool:
+    if last_change:
+        return isinstance(last_change, Membership) and last_change.is_member
+    return room.is_open or user in room.members
+
+
+def users_received_only_their_rooms(record: Record, observed: Observed) -> Iterator[Finding]:
+    expected = Expected(record)
+    rights = Rights(record)
+    yield from require(record.all(Membership, is_member=False), "subscriptions", "removal of a member")
+
+    for shown in record.all(Shown):
+        path = path_of(shown)
+        text = expected.text_of(shown.marker)
+        if text and path_of(text.attempt) != path:
+            yield Finding("subscriptions", f"{shown.user} got {text} as an entry of {path}")
+        elif not rights.allow(expected.rooms[path], shown, text):
+            yield Finding("subscriptions", f"{shown.user} got entry {shown.seq} of {path} without the right to it")
+
+
+def forbidden_reads_were_refused(record: Record, observed: Observed) -> Iterator[Finding]:
+    rooms = Expected(record).rooms
+    rights = Rights(record)
+    yield from require(record.all(ForbiddenRead), "reads", "attempt to read without the right")
+
+    for read in record.all(ForbiddenRead, error=None):
+        loss = rights.loss_of(rights.last_change(rooms[path_of(read)], read.user, read.began))
+        if not (loss and loss.promoted < read.time and read.began < loss.time):
+            yield Finding("reads", f"{read.user} has read {path_of(read)} with {read.method}")
+
+
+def only_members_can_read_at_the_end(record: Record, observed: Observed) -> Iterator[Finding]:
+    rooms = Expected(record).rooms
+    rights = Rights(record)
+
+    for method in ("history", "search"):
+        outcomes = {read.has_succeeded for read in observed.reads if read.method == method}
+        yield from require(True in outcomes, method, "read that has succeeded")
+        yield from require(False in outcomes, method, "read that was refused")
+
+    for read in observed.reads:
+        room = rooms[read.path]
+        if read.has_succeeded and not grants(room, read.user, rights.last_change(room, read.user, math.inf)):
+            yield Finding(read.method, f"{read.user} can read {read.path}, and is not a member")
+
+
+def stores_have_only_their_rooms(record: Record, observed: Observed) -> Iterator[Finding]:
+    expected = Expected(record)
+    for store in observed.stores:
+        kinds = ROOM_KINDS_BY_STORE.get(store.kind)
+        for marker, file in store.markers.items():
+            if text := expected.text_of(marker):
+                kind = expected.rooms[path_of(text.attempt)].kind
+                if text.is_encrypted or (kinds is not None and kind not in kinds):
+                    yield Finding(store.name, f"{text} can be read in {file}")
+
+
+RULES = (
+    users_received_only_their_rooms,
+    forbidden_reads_were_refused,
+    only_members_can_read_at_the_end,
+    stores_have_only_their_rooms,
+)

@@ -1,0 +1,146 @@
+"""What the record alone says about each text: whether it must exist, may exist, or must be gone."""
+
+from collections import defaultdict
+from dataclasses import dataclass
+
+from rehearsal.record import (
+    Ack,
+    Attempt,
+    Deletion,
+    Erasure,
+    ErasureAttempt,
+    Failed,
+    File,
+    Loss,
+    LostEntry,
+    Record,
+    Room,
+    RoomFact,
+    Streamed,
+    StreamRestart,
+)
+
+# Kinds of entries.
+MESSAGE = 1
+EDIT = 3
+# The values of `Attempt.sdk` for which another system has given the acknowledgement.
+REMOTE = ("matrix", "peer")
+
+
+def path_of(fact: RoomFact) -> str:
+    """Identifies a room among those of all tenants."""
+    return f"{fact.tenant}/{fact.room}"
+
+
+@dataclass
+class Text:
+    """A message or an edit."""
+
+    attempt: Attempt
+    ack: Ack | None = None
+    is_refused: bool = False
+    is_encrypted: bool = False
+    # The operator was shown the acknowledged entry as lost. A peer may have brought it back, at another position.
+    is_lost: bool = False
+    # "A write that was in flight when a shard lost its quorum can appear twice" (docs/clients/global-rooms.md).
+    may_repeat: bool = False
+    may_be_erased: bool = False
+    must_be_gone: bool = False
+
+    @property
+    def must_exist(self) -> bool:
+        return self.ack is not None and not self.is_lost and not self.may_be_erased
+
+    @property
+    def seq(self) -> int | None:
+        """The position that the text must have, if the record knows it."""
+        return self.ack.seq if self.ack and not self.is_lost else None
+
+    def __str__(self) -> str:
+        return f"{self.attempt.marker} by {self.attempt.user} ({self.attempt.sdk}) in {path_of(self.attempt)}"
+
+
+class Expected:
+    def __init__(self, record: Record) -> None:
+        self.rooms = {path_of(room): room for room in record.all(Room)}
+        # By marker, in the order of the attempts.
+        self.texts = {attempt.marker: Text(attempt) for attempt in record.all(Attempt)}
+        self.files = {file.marker: file for file in record.all(File) if file.message in self.texts}
+        self.losses = record.all(Loss)
+        self.lost_entries: dict[str, list[LostEntry]] = defaultdict(list)
+
+        for entry in record.all(LostEntry):
+            self.lost_entries[path_of(entry)].append(entry)
+        for ack in record.all(Ack):
+            self.texts[ack.marker].ack = ack
+        for failure in record.all(Failed, is_certain=True):
+            self.texts[failure.marker].is_refused = True
+
+        for text in self.texts.values():
+            text.is_encrypted = self.rooms[path_of(text.attempt)].kind == "encrypted"
+            self.apply_losses(text)
+        self.apply_erasures(record)
+
+    def apply_losses(self, text: Text) -> None:
+        attempt = text.attempt
+        is_listed = any(entry.marker == attempt.marker for entry in self.lost_entries[path_of(attempt)])
+
+        if attempt.sdk in REMOTE:
+            # The relay has to import a peer's text again.
+            text.is_lost = is_listed and attempt.sdk != "peer"
+        else:
+            text.is_lost = text.ack is not None and self.was_lost_at(text, text.ack.seq)
+            text.may_repeat = is_listed and not text.is_lost and self.rooms[path_of(attempt)].kind == "global"
+
+    def apply_erasures(self, record: Record) -> None:
+        requested = {erasure.marker for erasure in record.all(ErasureAttempt)}
+        acknowledged = {erasure.marker for erasure in record.all(Erasure)}
+        deleted = {(deletion.tenant, deletion.user) for deletion in record.all(Deletion, erases=True)}
+
+        for text in self.texts.values():
+            message = text.attempt.edits or text.attempt.marker
+            is_deleted = (text.attempt.tenant, text.attempt.user) in deleted
+            text.may_be_erased = is_deleted or message in requested or message in acknowledged
+
+            # Each of two copies needs its own erasure.
+            is_erased = is_deleted or (message in acknowledged and not self.texts[message].may_repeat)
+            text.must_be_gone = is_erased and not text.is_refused
+
+    def lost_at(self, path: str, seq: int | None) -> list[LostEntry]:
+        return [entry for entry in self.lost_entries[path] if entry.seq == seq]
+
+    def was_lost_at(self, text: Text, seq: int | None) -> bool:
+        """Whether the operator was shown this text, or an unreadable text that it can be, as lost at `seq`."""
+        attempt = text.attempt
+        if not any(attempt.time < loss.promoted for loss in self.losses):
+            return False
+
+        entries = [entry for entry in self.lost_at(path_of(attempt), seq) if entry.kind in (MESSAGE, EDIT)]
+        entries = [entry for entry in entries if entry.author == attempt.user or attempt.sdk in REMOTE]
+        return any(entry.marker in (attempt.marker, None) for entry in entries)
+
+    def text_of(self, marker: str | None) -> Text | None:
+        """The text with this marker, or the message of the file with it."""
+        return self.texts.get(self.files[marker].message if marker in self.files else marker)
+
+    def gone(self) -> set[str]:
+        """The markers of the texts and files that no store may have."""
+        return {marker for marker in [*self.texts, *self.files] if self.text_of(marker).must_be_gone}
+
+    def encrypted(self) -> set[str]:
+        """The markers of the texts and files that only devices may see."""
+        return {marker for marker in [*self.texts, *self.files] if self.text_of(marker).is_encrypted}
+
+
+def streamed_copies(record: Record) -> dict[str, list[list[Streamed]]]:
+    """Each room's entries from the change stream: a list for each time that the stream was read from its start."""
+    copies: dict[str, list[list[Streamed]]] = defaultdict(lambda: [[]])
+    for fact in record.all(Streamed | StreamRestart):
+        if isinstance(fact, Streamed):
+            copies[path_of(fact)][-1].append(fact)
+            continue
+
+        for path, lists in copies.items():
+            if path.startswith(f"{fact.tenant}/"):
+                lists.append([])
+    return copies
