@@ -68,6 +68,44 @@ jobs:
       - if: always()
         run: cat target/nightly/merged.log
 
+  rehearsal:
+    runs-on: ubuntu-latest
+    timeout-minutes: 180
+    # The rehearsal makes namespaces and mounts.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The rehearsal builds the previous release.
+          fetch-depth: 0
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false
+      - run: .ci/nightly
+        env:
+          NIGHTLY_START: ${{ github.run_number }}000000
+          NIGHTLY_PARTS: rehearsal
+      - name: Keep the page, the record and the logs
+        if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: rehearsal
+          path: |
+            target/nightly/rehearsal.log
+            target/nightly/rehearsal/*.*
+            target/nightly/rehearsal/**/*log
+
   nightly:
     runs-on: ubuntu-latest
     timeout-minutes: 360
@@ -102,7 +140,7 @@ jobs:
           restore-keys: fuzz-corpus-
       - run: .ci/nightly
         env:
-          NIGHTLY_WITHOUT: worlds
+          NIGHTLY_WITHOUT: worlds rehearsal
       - name: Save the fuzz corpus
         if: always()
         uses: actions/cache/save@v4

@@ -48,6 +48,7 @@ cargo xtask COMMAND
   links      Check the links of all pages, and the pages that source code cites
   mutants    Run mutation tests on replication and storage
   purity     Check that core cannot reach a clock, a socket, a thread or the operating system
+  rehearse   Install the release, and operate it with users online (as root; see `rehearse --help`)
   sdks       Generate the SDKs' lists of methods and their wire types; --check only compares
   tidy       Check size limits, leftover markers, silenced lints and machine-specific paths
   tutorial   Run the commands of docs/getting-started.md with the given binary (as root)";
@@ -62,7 +63,7 @@ fn main() -> ExitCode {
     }
     let arguments: Vec<String> = arguments.collect();
     let outcome = match command.as_deref() {
-        Some("ci") => ci(&arguments),
+        Some("ci") => run_script(".ci/run", &arguments),
         Some("compare") => compare::run(&arguments),
         Some("dist") => dist::run(&arguments),
         Some("errors") => errors::run(&arguments),
@@ -74,6 +75,7 @@ fn main() -> ExitCode {
         Some("links") => links::run(&arguments),
         Some("tutorial") => tutorial::run(&arguments),
         Some("purity") => purity::run(&arguments),
+        Some("rehearse") => run_script(".ci/rehearse", &arguments),
         Some("sdks") => sdks::run(&arguments),
         Some("tidy") => tidy::run(&arguments),
         Some("--help" | "-h") | None => {
@@ -92,6 +94,6 @@ fn main() -> ExitCode {
     }
 }
 
-fn ci(arguments: &[String]) -> Outcome<bool> {
-    Ok(Command::new("bash").arg(".ci/run").args(arguments).current_dir(root()).status()?.success())
+fn run_script(path: &str, arguments: &[String]) -> Outcome<bool> {
+    Ok(Command::new("bash").arg(path).args(arguments).current_dir(root()).status()?.success())
 }

@@ -2,6 +2,7 @@
 
 import json
 import os
+import platform
 import shutil
 import subprocess
 from dataclasses import dataclass
@@ -48,7 +49,7 @@ class Installed:
 
     @property
     def old_server(self) -> Path:
-        """The server of the previous release."""
+        """The server of the previous release. The services of that release are in the same folder."""
         return self.folder / "old/tigerchat"
 
     @property
@@ -77,10 +78,11 @@ class Installed:
         }
 
 
-def install(files: Path, old_server: Path, installed: Installed) -> None:
-    unpack(find(files, "tigerchat-*-linux-*.tar.gz"), installed.archive)
+def install(files: Path, old_programs: Path, installed: Installed) -> None:
+    unpack(find(files, f"tigerchat-*-{platform.machine()}-*.tar.gz"), installed.archive)
     installed.old_server.parent.mkdir()
-    shutil.copy(old_server, installed.old_server)
+    for name in ("tigerchat", "tigerchat-relay", "tigerchat-matrix", "tigerchat-search"):
+        shutil.copy(old_programs / name, installed.old_server.parent)
 
     install_js(files, installed.node_project)
     install_go(files, installed.folder / "go")
