@@ -67,6 +67,11 @@ class Installed:
         }
 
     @property
+    def is_complete(self) -> bool:
+        """Whether the Rust driver exists, which is installed last."""
+        return (self.folder / "rust/driver").exists()
+
+    @property
     def environment(self) -> dict[str, str]:
         """The variables that the process tests' helpers read when they are imported."""
         return {

@@ -1,0 +1,1 @@
+"""The output of a run: its progress, its summary and its page."""

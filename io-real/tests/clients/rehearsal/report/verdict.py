@@ -1,0 +1,26 @@
+"""The outcome of one claim about a run."""
+
+import textwrap
+from dataclasses import dataclass
+
+EXAMPLES = 5
+
+
+@dataclass(frozen=True)
+class Verdict:
+    claim: str
+    violations: list[str]
+
+    @property
+    def holds(self) -> bool:
+        return not self.violations
+
+    @property
+    def outcome(self) -> str:
+        return "passed" if self.holds else "FAILED"
+
+    @property
+    def examples(self) -> list[str]:
+        lines = [textwrap.shorten(violation, 400) for violation in self.violations[:EXAMPLES]]
+        omitted = len(self.violations) - len(lines)
+        return [*lines, f"and {omitted} more"] if omitted else lines
