@@ -39,7 +39,7 @@ while True:
 
 
 class Planted(contextlib.ExitStack):
-    """Enter it before the users start, and call `plant` after the last step."""
+    """Enter it before the users start, and call `plant` when they have settled."""
 
     def __init__(self, names: Iterable[str], stage: Stage, record: Record) -> None:
         super().__init__()
