@@ -24,6 +24,7 @@ from rehearsal.users.special import SpecialUsers
 
 # The share of the duration that follows the last step, in which resources can level off.
 QUIET_SHARE = 0.15
+QUIET_SECONDS_MIN = 60
 
 
 class Rehearsal:
@@ -74,19 +75,22 @@ class Rehearsal:
             with self.phase("waiting for the users' outboxes"):
                 users.settle()
 
+            if self.options.plant:
+                with self.phase("planting faults"):
+                    self.planted.plant()
+
             with self.phase("reading every store"):
                 self.observed = observe(self.stage, self.record, users)
                 self.observed.save(self.folder / "observed.json")
 
     def operate(self) -> None:
         end = time.monotonic() + self.options.duration
-        quiet = self.options.duration * QUIET_SHARE
-        operate(self.stage, self.record, self.steps, self.options.seed, self.options.duration - quiet)
+        quiet = max(QUIET_SECONDS_MIN, self.options.duration * QUIET_SHARE)
+        operate(self.stage, self.record, self.steps, self.options.seed, max(0, self.options.duration - quiet))
 
         remaining = max(quiet, end - time.monotonic())
         self.progress.print(f"the users chat undisturbed for {remaining:.0f} s")
         time.sleep(remaining)
-        self.planted.plant()
 
     def judge(self) -> list[Verdict]:
         verdicts = []
@@ -103,8 +107,7 @@ class Rehearsal:
         ]
 
     def judge_failures(self, failures: list[Failure]) -> list[Verdict]:
-        lines = [f"{failure.check}: {failure.place}: {failure.message}\n" for failure in failures]
-        (self.folder / "failures.txt").write_text("".join(lines))
+        (self.folder / "failures.txt").write_text("".join(f"{failure}\n" for failure in failures))
 
         if self.options.plant:
             missed = self.planted.missed(failures)
