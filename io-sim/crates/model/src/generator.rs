@@ -233,6 +233,7 @@ impl Generator {
         for name in names {
             let value = match *name {
                 "room" => Some(json!(room)),
+                "cluster" => None,
                 "key" if wanted == Some("idempotency_key") => None,
                 _ if wanted == Some(*name) => {
                     (0..FIELD_TRIES).find_map(|_| self.member(context, &mut call, name))
@@ -320,7 +321,7 @@ impl Generator {
                     .extend(context.floors.0.iter().filter(|(shard, _)| name == "floors" || **shard == 1));
                 Some(if name == "floor" { json!(call.floors.of(1)) } else { call.floors.to_json() })
             }
-            "floor" | "floors" | "cluster" => None,
+            "floor" | "floors" => None,
             "consistency" => {
                 self.percent(40).then(|| self.pick(&["linearizable", "linearizable", "local"]).into())
             }
