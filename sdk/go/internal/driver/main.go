@@ -25,6 +25,7 @@ type command struct {
 	Do, Outbox, Token, Room, Method, Algorithm, Key, User, URL, As, Name, View, Side, Message string
 
 	At, Emoji       string
+	Tenant          uint32
 	Content         string
 	Attachment      *tigerchat.Attachment
 	Entry           json.Number
@@ -210,7 +211,7 @@ func (d *driver) control(c command) {
 }
 
 func (d *driver) connect(ctx context.Context, c command) {
-	config := tigerchat.Config{Edges: c.Edges, Token: d.token, User: c.User}
+	config := tigerchat.Config{Edges: c.Edges, Token: d.token, User: c.User, TenantID: c.Tenant}
 	var err error
 	if c.Outbox != "" {
 		if config.Store, err = filestore.Open(c.Outbox); err != nil {

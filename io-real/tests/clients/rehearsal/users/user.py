@@ -1,5 +1,6 @@
 """A user with one device, whose store outlasts the application's process."""
 
+import threading
 import time
 from concurrent.futures import Future
 
@@ -24,6 +25,7 @@ class User:
         self.activities = activities
         self.record = activities.record
         self.tenant = tenant
+        self.tenant_id = int(activities.stage.call(tenant, "whoami")["tenant"])
         self.name = name
         self.sdk = sdk
         self.rooms: list[str] = []
@@ -33,6 +35,8 @@ class User:
         self.is_being_deleted = False
         # The attempts in the store that the running process has not made, by marker. No command reports their outcome.
         self.stored: dict[str, Attempt] = {}
+        # Keeps the order of attempts in the record equal to their order in the outbox.
+        self.publishing = threading.Lock()
 
     def __str__(self) -> str:
         return f"{self.name} of {self.tenant} ({self.sdk})"
@@ -49,8 +53,8 @@ class User:
         self.is_offline = is_offline
         self.subscriptions = {}
         self.app = App(["env", *trust, *stage.installed.drivers[self.sdk]], self.token, self.on_update)
-        outbox = str(folder / "outbox")
-        self.app.send("connect", edges=stage.edges, outbox=outbox, user=self.name, authorities=str(stage.ca))
+        account = {"user": self.name, "tenant": self.tenant_id}
+        self.app.send("connect", edges=stage.edges, outbox=str(folder / "outbox"), authorities=str(stage.ca), **account)
 
         self.app.do("inbox", view=INBOX)
         for room in self.rooms:
@@ -103,11 +107,12 @@ class User:
 
     def publish(self, room: str, marker: str | None = None, **fields: object) -> Command:
         """Adds a message to the outbox."""
-        attempt = self.begin(room, marker or self.record.new_marker())
-        if self.is_offline:
-            self.stored[attempt.marker] = attempt
+        with self.publishing:
+            attempt = self.begin(room, marker or self.record.new_marker())
+            if self.is_offline:
+                self.stored[attempt.marker] = attempt
+            command = self.app.submit("publish", room=room, body={"text": f"Hello {attempt.marker}"}, **fields)
 
-        command = self.app.submit("publish", room=room, body={"text": f"Hello {attempt.marker}"}, **fields)
         command.outcome.add_done_callback(lambda outcome: self.on_outcome(attempt, outcome))
         return command
 
