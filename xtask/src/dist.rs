@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use sha2::{Digest as _, Sha256};
 
+use crate::licenses::Licenses;
 use crate::repository::{Outcome, cargo, root, target};
 use crate::static_build::{Program, SERVER, host_triple, require_static};
 
@@ -73,13 +74,19 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
 
 fn stage(binaries: &[(Program, PathBuf)], triple: &str, folder: &Path) -> Outcome<()> {
     let mut crates = BTreeSet::new();
+    let mut licenses = Licenses::default();
     for (program, binary) in binaries {
         copy(binary, &folder.join("bin").join(program.name))?;
         require_static(binary)?;
-        crates.extend(dependencies(program, triple)?);
+
+        let rows = dependencies(program, triple)?;
+        licenses.add(program.manifest, triple, &rows)?;
+        crates.extend(rows);
     }
+
     manuals(&folder.join("bin/tigerchat"), triple, &folder.join("share"))?;
     fs::write(folder.join("DEPENDENCIES.txt"), String::from_iter(crates))?;
+    fs::write(folder.join("LICENSES.txt"), licenses.into_text())?;
     symlink("tigerchat", folder.join("bin/tigerctl"))?;
     let names =
         output(Command::new("git").args(["ls-files", "-z", "--"]).args(INCLUDED).current_dir(root()))?;

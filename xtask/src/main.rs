@@ -13,6 +13,7 @@ mod install;
 mod invariants;
 mod layers;
 mod lengths;
+mod licenses;
 mod links;
 mod mutants;
 mod processes;
