@@ -208,6 +208,9 @@ pub struct Deletion {
     /// All rooms that have lost a setting or their last owner.
     pub rooms: Vec<AffectedRoom>,
     more_rooms: bool,
+    /// When it was ordered, in Unix nanoseconds. It is 0 without a deletion, and from a server before 0.1.3.
+    #[serde(deserialize_with = "json::number")]
+    pub time: u64,
 }
 
 /// What a user's deletion has done to a room besides leaving it.
