@@ -109,6 +109,7 @@ def test_a_repeated_batch_adds_only_what_failed(dev):
     assert outcome(Rest(node, "wrong").request("POST", "/messages", {"messages": messages})) == (401, "unauthenticated")
 
 
+@pytest.mark.slow
 def test_schemathesis_finds_no_response_that_the_document_lacks(serve, seaweed, tmp_path):
     node = serve(NO_RATE_LIMITS)
     seaweed.bucket().configure(node)

@@ -393,6 +393,7 @@ def test_a_reload_takes_a_new_token_and_check_notices_a_wrong_one(site):
     site.bridge.wait()
 
 
+@pytest.mark.slow
 def test_each_message_crosses_once_while_the_bridge_is_killed(site):
     there, bob = linked(site, "kills")
     for number in range(24):

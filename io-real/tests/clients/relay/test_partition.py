@@ -1,5 +1,6 @@
 """Three regions in network namespaces, under load."""
 
+import pytest
 from mesh import Mesh
 
 from operated import Reader, Writer
@@ -75,6 +76,7 @@ def drill(mesh, during_cut=lambda: None):
         assert [int(it["seq"]) for it in reader.events] == list(range(1, len(entries) + 1))
 
 
+@pytest.mark.slow
 def test_all_copies_agree_after_a_partition_and_the_death_of_a_relay(tmp_path):
     with Mesh(tmp_path) as mesh:
         mesh.start(0.020, eu="a", us="a", ap="a")

@@ -126,7 +126,8 @@ def test_a_rejoin_repeats_restrictions_and_spares_what_is_newer(tmp_path):
         assert site.rows("retention", "show")[0]["of_tenant"]["messages"] == "forever"
 
 
-@pytest.mark.parametrize("folder", ["copy", pytest.param("operator", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("folder", ["copy", "operator"])
 def test_withdrawn_keys_are_withdrawn_again(tmp_path, folder):
     with Regions(tmp_path) as site:
         users = with_standby(site)

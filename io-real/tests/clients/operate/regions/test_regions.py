@@ -3,6 +3,7 @@
 import json
 import re
 
+import pytest
 from two_regions import MAIN, WEST, Regions
 
 from operated import Load
@@ -103,6 +104,7 @@ class Loss:
         return printed
 
 
+@pytest.mark.slow
 def test_a_standby_takes_over_with_and_without_loss(tmp_path):
     with Regions(tmp_path) as site:
         site.begin().install_west()

@@ -72,7 +72,8 @@ def test_a_promotion_keeps_every_mirror_on_its_own_file(site):
     site.expect("one", "two", *LATER, "last")
 
 
-@pytest.mark.parametrize("is_west_up", [False, pytest.param(True, marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("is_west_up", [False, True])
 def test_the_old_region_has_the_only_files_before_a_rejoin(site, is_west_up):
     site.kill(WEST)
     publish_and_copy(site, "")

@@ -2,6 +2,8 @@
 
 import subprocess
 
+import pytest
+
 from accidents import Fragile
 from operated import Load
 from receiver import Receiver
@@ -38,6 +40,7 @@ class Backend:
         return page["items"] + (self.changes(page["cursor"]) if page["more"] or page.get("partial") else [])
 
 
+@pytest.mark.slow
 def test_rooms_move_while_they_are_in_use(tmp_path):
     with Receiver() as receiver, Fragile(tmp_path / "old", settings={"storage.encrypt": "false"}) as site:
         for node in site.nodes.values():
