@@ -11,6 +11,7 @@ from rehearsal.record import (
     ErasureAttempt,
     Failed,
     File,
+    HomeserverLoss,
     Loss,
     LostEntry,
     Record,
@@ -67,6 +68,8 @@ class Expected:
         self.texts = {attempt.marker: Text(attempt) for attempt in record.all(Attempt)}
         self.files = {file.marker: file for file in record.all(File) if file.message in self.texts}
         self.losses = record.all(Loss)
+        # The ids of the events that an older homeserver lacks, and the markers of their texts.
+        self.lost_by_homeserver = {it for loss in record.all(HomeserverLoss) for it in loss.events + loss.markers}
         self.lost_entries: dict[str, list[LostEntry]] = defaultdict(list)
 
         for entry in record.all(LostEntry):
@@ -85,16 +88,19 @@ class Expected:
         attempt = text.attempt
         is_listed = any(entry.marker == attempt.marker for entry in self.lost_entries[path_of(attempt)])
 
-        if attempt.sdk in REMOTE:
-            # The relay has to import a peer's text again.
-            text.is_lost = is_listed and attempt.sdk != "peer"
-        else:
+        # A peer's text is never lost, because the relay has to import it again.
+        if attempt.sdk == "matrix":
+            # "An edit or a reaction crosses only if its message has crossed" (docs/clients/matrix.md).
+            lacks_message = attempt.edits is not None and self.texts[attempt.edits].is_lost
+            text.is_lost = is_listed or lacks_message or attempt.marker in self.lost_by_homeserver
+        elif attempt.sdk != "peer":
             text.is_lost = text.ack is not None and self.was_lost_at(text, text.ack.seq)
             text.may_repeat = is_listed and not text.is_lost and self.rooms[path_of(attempt)].kind == "global"
 
     def apply_erasures(self, record: Record) -> None:
         requested = {erasure.marker for erasure in record.all(ErasureAttempt)}
-        acknowledged = {erasure.marker for erasure in record.all(Erasure)}
+        # The homeserver may have lost a redaction before the bridge could read it.
+        acknowledged = {it.marker for it in record.all(Erasure) if it.event not in self.lost_by_homeserver}
         deleted = {(deletion.tenant, deletion.user) for deletion in record.all(Deletion, erases=True)}
 
         for text in self.texts.values():

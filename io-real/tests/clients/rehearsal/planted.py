@@ -13,6 +13,7 @@ from typing import Self
 
 import yaml
 
+from rehearsal import planted_special
 from rehearsal.checks import Failure
 from rehearsal.observe.stored import object_paths
 from rehearsal.record import Ack, Attempt, Erasure, File, Outage, Record, Room, marker_in
@@ -217,6 +218,7 @@ FAULTS: dict[str, Callable[[Planted], list[Failure]]] = {
     "skipped-erasure": skipped_erasure,
     "stray-member": stray_member,
     "logged-text": logged_text,
+    **planted_special.FAULTS,
     "silenced-alert": silenced_alert,
     "stopped-service": stopped_service,
 }

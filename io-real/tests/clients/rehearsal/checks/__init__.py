@@ -4,7 +4,7 @@ import traceback
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from rehearsal.checks import access, alerts, copies, erasure, history, resources, subscriptions
+from rehearsal.checks import access, alerts, copies, encrypted, erasure, history, matrix, peer, resources, subscriptions
 from rehearsal.checks.findings import Finding
 from rehearsal.observe.observed import Observed
 from rehearsal.record import Record
@@ -31,10 +31,13 @@ class Failure:
 CHECKS = {
     "delivery": Check(
         "Nothing that was acknowledged is missing, repeated or reordered, beyond an accepted loss",
-        (*history.RULES, *subscriptions.RULES, *copies.RULES),
+        (*history.RULES, *subscriptions.RULES, *copies.RULES, *encrypted.DELIVERY, *matrix.DELIVERY, *peer.DELIVERY),
     ),
-    "erasure": Check("No erased text is left in any live store", erasure.RULES),
-    "access": Check("Nobody has read what they may not", access.RULES),
+    "erasure": Check(
+        "No erased text is left in any live store",
+        (*erasure.RULES, *encrypted.ERASURE, *matrix.ERASURE, *peer.ERASURE),
+    ),
+    "access": Check("Nobody has read what they may not", (*access.RULES, *encrypted.ACCESS, *matrix.ACCESS)),
     "alerts": Check("Each lasting outage raised an alert, and none fires at the end", alerts.RULES),
     "resources": Check("Memory, descriptors and disk space level off", resources.RULES),
 }

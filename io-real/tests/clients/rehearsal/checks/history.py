@@ -72,8 +72,7 @@ def fault_of(entry: Entry, text: Text, observed: Observed) -> str | None:
     attempt = text.attempt
     if text.is_refused and not text.may_repeat:
         return "was refused, but is stored"
-    # The bridge gives the users of Matrix names of its own.
-    if entry.author != attempt.user and attempt.sdk != "matrix":
+    if entry.author != attempt.user:
         return "has another author"
 
     edited = entry_at(observed, path_of(attempt), entry.parent).marker if entry.kind == EDIT else None

@@ -10,11 +10,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
 
-from rehearsal.expected import REMOTE, Expected, streamed_copies
-from rehearsal.observe import served
-from rehearsal.observe.observed import Delivery, Observed, Store
-from rehearsal.observe.stored import BucketScanner, files_in, scan_files, scan_index
-from rehearsal.record import Problem, Record, Streamed
+from rehearsal.expected import REMOTE, Expected, path_of, streamed_copies
+from rehearsal.expected_in_matrix import ExpectedInMatrix
+from rehearsal.observe import crossings, served
+from rehearsal.observe.observed import Delivery, DeviceStore, Observed, Store
+from rehearsal.observe.stored import BucketScanner, files_in, markers_below, scan_files, scan_index
+from rehearsal.record import Link, Problem, Record, Room, Streamed
 from rehearsal.stage import Stage
 from rehearsal.users import Users
 
@@ -29,6 +30,8 @@ def observe(stage: Stage, record: Record, users: Users) -> Observed:
     """The `Sampler` must still run. A part that cannot be read is recorded as a problem, and stays empty."""
     observer = Observer(stage, record, users)
     parts = {
+        "the bridge": observer.flush_links,
+        "the relays": observer.flush_global_rooms,
         "the views": observer.read_views,
         "history": observer.read_history,
         "the change stream": observer.read_changes,
@@ -37,6 +40,9 @@ def observe(stage: Stage, record: Record, users: Users) -> Observed:
         "the files": observer.read_files,
         "the users' rights": observer.try_reads,
         "the stores": observer.scan_stores,
+        "the peer": observer.read_peer,
+        "Matrix": observer.read_matrix,
+        "the devices": observer.scan_devices,
         "the alerts": observer.read_alerts,
     }
 
@@ -68,6 +74,14 @@ class Observer:
 
     def has_all_heads(self, chains: set[str]) -> bool:
         return all(entries[-1].chain in chains for entries in self.observed.history.values() if entries)
+
+    def flush_links(self) -> None:
+        for link in self.record.all(Link):
+            crossings.flush_link(self.stage, link)
+
+    def flush_global_rooms(self) -> None:
+        for room in self.record.all(Room, kind="global"):
+            crossings.flush_global_room(self.stage, room)
 
     def read_views(self) -> None:
         self.observed.views = self.users.views()
@@ -135,6 +149,26 @@ class Observer:
 
         kind = "peer" if name == "peer" else "node"
         return scan_files(f"node {name}", kind, files_in(folder), folder.parent / "master.key")
+
+    def read_peer(self) -> None:
+        for room in self.record.all(Room, kind="global"):
+            self.observed.peer[path_of(room)] = served.read_history(self.stage.peer_backend, room)
+
+    def read_matrix(self) -> None:
+        expected = ExpectedInMatrix(self.record)
+        due = expected.removed() - self.observed.served()
+
+        for path, link in expected.links.items():
+            read = partial(crossings.read_matrix, self.stage, link)
+            self.observed.matrix[path] = self.caught_up(read, lambda events: due.isdisjoint(it.marker for it in events))
+
+        scan = partial(markers_below, self.stage.homeserver.folder / "media")
+        self.observed.matrix_files = self.caught_up(scan, due.isdisjoint)
+
+    def scan_devices(self) -> None:
+        for folder in sorted(self.stage.folder.glob("devices/*")):
+            user = folder.name.partition("-")[0]
+            self.observed.devices.append(DeviceStore(folder.name, user, sorted(markers_below(folder))))
 
     def read_alerts(self) -> None:
         """A pending alert counts too, because some alerts wait longer than the end of a rehearsal lasts."""

@@ -77,6 +77,23 @@ class Store:
     undecrypted_sectors: int = 0
 
 
+@dataclass(frozen=True)
+class MatrixEvent:
+    id: str
+    marker: str
+    # For an edit, the marker of the event that it replaces.
+    edits: str | None = None
+
+
+@dataclass(frozen=True)
+class DeviceStore:
+    """The markers in the files of a device with end-to-end encryption."""
+
+    device: str
+    user: str
+    markers: list[str]
+
+
 @dataclass
 class Observed:
     """A room is named by its path, `TENANT/ROOM`."""
@@ -92,6 +109,12 @@ class Observed:
     downloads: dict[str, str] = field(default_factory=dict)
     reads: list[Read] = field(default_factory=list)
     stores: list[Store] = field(default_factory=list)
+    devices: list[DeviceStore] = field(default_factory=list)
+    # The peer cluster's history of each global room.
+    peer: dict[str, list[Entry]] = field(default_factory=dict)
+    matrix: dict[str, list[MatrixEvent]] = field(default_factory=dict)
+    # The name of each of the homeserver's files, by its marker.
+    matrix_files: dict[str, str] = field(default_factory=dict)
     # Those that fire or are pending, or None if Prometheus could not be asked.
     alerts: list[str] | None = None
 

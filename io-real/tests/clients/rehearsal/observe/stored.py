@@ -31,6 +31,15 @@ def files_in(folder: Path) -> list[Path]:
     return sorted(path for path in folder.rglob("*") if path.is_file())
 
 
+def markers_below(folder: Path) -> dict[str, str]:
+    """The name of a plain file with each marker."""
+    markers = {}
+    for path in files_in(folder):
+        with contextlib.suppress(FileNotFoundError):
+            markers |= dict.fromkeys(markers_in(path.read_bytes()), path.name)
+    return markers
+
+
 def scan_files(name: str, kind: StoreKind, paths: Iterable[Path], master_key_file: Path | None = None) -> Store:
     markers = {}
     undecrypted = 0

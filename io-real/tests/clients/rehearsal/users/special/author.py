@@ -64,7 +64,7 @@ class Author(abc.ABC):
             return None
 
         message = random.choice([self.messages[-1], random.choice(self.messages)])
-        return message if self.sees(message) else None
+        return message if self.sees(message) and not self.record.all(Erasure, marker=message.marker) else None
 
     def begin(self, room: str, marker: str | None = None, **fields: object) -> Attempt:
         author = {"tenant": self.tenant, "user": self.name, "sdk": self.sdk}

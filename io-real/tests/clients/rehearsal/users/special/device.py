@@ -82,7 +82,7 @@ class Device(Author):
     def sees(self, message: Attempt) -> bool:
         """It compares times, because a promotion uses sequence numbers again."""
         shown = self.app.do("timeline", room=message.room)["messages"]
-        return any(row.get("time") == self.receipts[message.marker]["time"] for row in shown)
+        return any(row.get("time") == self.receipts[message.marker]["time"] for row in shown if not row["erased"])
 
     def submit(self, attempt: Attempt) -> Command:
         content: dict[str, object] = {"text": text_of(attempt)}
