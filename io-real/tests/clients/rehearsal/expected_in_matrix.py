@@ -1,7 +1,7 @@
 """What the record says about each text on the Matrix side. The quotations are from docs/operating/matrix.md."""
 
 from rehearsal.expected import Expected, Text, path_of
-from rehearsal.record import Link, LostEntry, Record
+from rehearsal.record import Deletion, ErasureAttempt, Link, LostEntry, OperatorStep, Record
 
 
 class ExpectedInMatrix(Expected):
@@ -11,6 +11,14 @@ class ExpectedInMatrix(Expected):
         # Also the entries whose acknowledgements have not arrived.
         self.lost_by_cluster = {entry.marker for entry in record.all(LostEntry)}
         self.lost_by_cluster |= {marker for marker, text in self.texts.items() if text.is_lost}
+        self.left_by_old_bridge = self.files_erased_before_upgrade(record)
+
+    def files_erased_before_upgrade(self, record: Record) -> set[str]:
+        """The bridge of 0.1.2 neither deletes nor lists the file of an event that it redacts."""
+        upgraded = max((step.time for step in record.all(OperatorStep, name="upgrade")), default=0)
+        messages = {it.marker for it in record.all(ErasureAttempt) if it.time < upgraded}
+        users = {(it.tenant, it.user) for it in record.all(Deletion) if it.began < upgraded}
+        return {it.marker for it in self.files.values() if it.message in messages or (it.tenant, it.user) in users}
 
     def is_due(self, text: Text) -> bool:
         attempt = text.attempt
@@ -30,7 +38,9 @@ class ExpectedInMatrix(Expected):
 
     def removed(self) -> set[str]:
         """The markers of the texts that must be redacted, and of the files that must be deleted."""
-        return {marker for marker in self.gone() if self.is_within_reach(self.text_of(marker))}
+        return {
+            marker for marker in self.gone() - self.left_by_old_bridge if self.is_within_reach(self.text_of(marker))
+        }
 
     def is_within_reach(self, text: Text) -> bool:
         # "Lost messages stay in Matrix". A homeserver cannot delete a file that its older database lacks.

@@ -55,13 +55,19 @@ class Planted(contextlib.ExitStack):
             self.due["leak"] = leak(self)
         return self
 
+    def plant_among_users(self) -> None:
+        """Plants the faults that need the users to be active."""
+        for name in self.names:
+            if name in planted_special.FAULTS:
+                self.due[name] = FAULTS[name](self)
+
     def plant(self) -> None:
         if self.names:
             self.stage.call(TENANT, "room_create", room=ROOM, members=[AUTHOR])
             self.record.add(Room(**IN_ROOM, kind="private", members=[AUTHOR]))
 
         for name in self.names:
-            if name not in self.due:
+            if name not in self.due and name not in planted_special.FAULTS:
                 self.due[name] = FAULTS[name](self)
 
     def missed(self, failures: list[Failure]) -> list[str]:

@@ -70,6 +70,10 @@ class Rehearsal:
             with self.phase("operating"):
                 self.operate()
 
+            if self.options.plant:
+                with self.phase("planting faults among the users"):
+                    self.planted.plant_among_users()
+
             with self.phase("waiting for encrypted, linked and global rooms"):
                 special.settle()
             with self.phase("waiting for the users' outboxes"):

@@ -1,10 +1,11 @@
 """The record and the observation of a small, faultless rehearsal, in which the tests of the checks plant faults."""
 
 import dataclasses
+from collections.abc import Collection
 from typing import Any
 
 from rehearsal import record as facts
-from rehearsal.checks import CHECKS, access, alerts, copies, erasure, history, resources, subscriptions
+from rehearsal.checks import CHECKS, Rule, access, alerts, copies, erasure, history, resources, subscriptions
 from rehearsal.checks.history import ROOM_KINDS, SDKS
 from rehearsal.checks.resources import ALLOWANCES
 from rehearsal.expected import EDIT, MESSAGE
@@ -125,12 +126,12 @@ class SmallRun:
     def stored(self, kind: str) -> dict[str, str]:
         return next(store.markers for store in self.observed.stores if store.kind == kind)
 
-    def failures(self) -> list[str]:
+    def failures(self, rules: Collection[Rule] = RULES) -> list[str]:
         if not self.observed.views:
             self.observe()
 
         failures = []
         for name, check in CHECKS.items():
-            for rule in (rule for rule in check.rules if rule in RULES):
+            for rule in (rule for rule in check.rules if rule in rules):
                 failures += [f"{name}: {it.place}: {it.message}" for it in rule(self.record, self.observed)]
         return failures

@@ -45,6 +45,12 @@ class Author(abc.ABC):
         (action,) = random.choices([self.publish, self.edit, self.erase], [3, 1, 1])
         action(random)
 
+    def try_everything(self) -> None:
+        """Gives the checks of even a short run something to judge."""
+        random = Random(self.activities.seed)
+        for action in (self.publish, self.publish, self.publish, self.edit, self.erase):
+            action(random)
+
     def publish(self, random: Random) -> None:
         self.complete(self.begin(random.choice(self.rooms)))
 

@@ -1,5 +1,6 @@
 """The encrypted rooms and their users."""
 
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from random import Random
 
@@ -31,8 +32,8 @@ class EncryptedRooms:
         self.laptop = Device(activities, self.tenant, self.commuter.name, "laptop")
 
     def start(self) -> None:
-        for device in (*self.members, self.guest):
-            device.launch()
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(Device.launch, [*self.members, self.guest]))
 
         owner, other = self.residents
         for room in (TEAM, BOARD):
@@ -40,6 +41,7 @@ class EncryptedRooms:
             self.open(room, self.members)
         self.open(owner.app.do("direct", users=[self.commuter.name])["room"], [owner, self.commuter])
 
+        owner.try_everything()
         for device in self.residents:
             self.activities.repeat(str(device), CHAT_SECONDS, device.chat)
         self.activities.repeat(str(self.commuter), CHAT_SECONDS, self.chat_or_commute)

@@ -37,6 +37,7 @@ class LinkedRooms:
         for room in self.record.all(Room, kind="linked"):
             self.link(room.room, authors)
 
+        authors[0].try_everything()
         repeat = self.activities.repeat
         repeat(HOST, CHAT_SECONDS, self.write_as_host)
         for author in authors:
