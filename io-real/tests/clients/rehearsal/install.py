@@ -1,7 +1,6 @@
 """An installation from the files of a release. Of the checkout, it uses only the SDKs' drivers and pinned versions."""
 
 import json
-import os
 import platform
 import shutil
 import subprocess
@@ -143,5 +142,5 @@ def unpack(archive: Path, folder: Path) -> None:
 
 
 def run(folder: Path, *command: str | Path) -> None:
-    print(f"{folder.name}: {' '.join(map(os.fspath, command))}", flush=True)
+    print(f"{folder.name}: {' '.join(map(str, command))}", flush=True)
     subprocess.run(command, cwd=folder, check=True)
