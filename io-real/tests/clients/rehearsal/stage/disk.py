@@ -1,9 +1,13 @@
 """A file system for one node's data, which is small enough to fill."""
 
 import contextlib
+import shutil
 import subprocess
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+
+from servers import wait_until
 
 SIZE_MIB = 768
 
@@ -21,3 +25,16 @@ class SmallDisk(contextlib.AbstractContextManager):
 
     def __exit__(self, *error: object) -> None:
         subprocess.run(["umount", "--lazy", self.path], check=True)
+
+    @contextlib.contextmanager
+    def without_space(self) -> Iterator[None]:
+        """Shrinks the volume to its contents, and enlarges it afterwards."""
+        # The kernel refuses the size if a file has grown meanwhile.
+        wait_until("the volume has shrunk", lambda: self.resize(shutil.disk_usage(self.path).used))
+        try:
+            yield
+        finally:
+            assert self.resize(SIZE_MIB << 20)
+
+    def resize(self, size: int) -> bool:
+        return subprocess.run(["mount", "-o", f"remount,size={size}", self.path]).returncode == 0

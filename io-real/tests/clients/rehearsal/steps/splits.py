@@ -1,0 +1,28 @@
+"""A split of a shard whose rooms are in use (docs/operating/splits.md)."""
+
+import hashlib
+from random import Random
+
+from rehearsal.record import Record, Room
+from rehearsal.stage import Stage
+from rehearsal.steps.nodes import TIMEOUT
+
+
+def split(stage: Stage, record: Record, random: Random) -> None:
+    """Halves the shard of a room of a random kind, or moves that room's bucket."""
+    kind = random.choice(sorted({room.kind for room in record.all(Room)}))
+    room = random.choice(sorted(record.all(Room, kind=kind), key=lambda it: (it.tenant, it.room)))
+    before = ranges_of(stage, room.tenant)
+    bucket = int(hashlib.sha256(room.room.encode()).hexdigest()[:3], 16)
+    (source,) = [it["shard"] for it in before if it["first_bucket"] <= bucket <= it["last_bucket"]]
+
+    selection = random.choice([f"--shard={source}", f"--room={room.room}"])
+    stage.site.ctl("tenant", "split", room.tenant, selection, TIMEOUT)
+
+    added = {it["shard"] for it in ranges_of(stage, room.tenant)} - {it["shard"] for it in before}
+    assert len(added) == 1, f"expected one new shard, found {added}"
+    stage.site.heals()
+
+
+def ranges_of(stage: Stage, tenant: str) -> list[dict]:
+    return next(row["shards"] for row in stage.site.rows("tenant", "list") if row["tenant"] == tenant)
