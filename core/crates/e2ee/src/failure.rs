@@ -43,6 +43,7 @@ causes! {
     NotEncrypted = ErrorCode::NotEncrypted as isize, "not_encrypted", "the room is not end-to-end encrypted";
     DeviceUnknown = ErrorCode::DeviceUnknown as isize, "device_unknown", "the user has no other device with this id";
     RoomDeleted = ErrorCode::RoomDeleted as isize, "room_deleted", "the room was deleted, and another has its name";
+    PositionRetracted = ErrorCode::PositionRetracted as isize, "position_retracted", "the cluster has lost the message that this edits or answers";
     LinkRequired = 20001, "link_required", "the user has an identity: link this one, give the recovery key, or start a new identity";
     RecoveryKeyInvalid = 20002, "recovery_key_invalid", "the recovery key is mistyped, or is not this user's";
     LinkCodeInvalid = 20003, "link_code_invalid", "the link code is mistyped, or is of another user's device";

@@ -87,6 +87,7 @@ impl<S: Suite> Scenario<S> {
             &self.hosts[at].user,
             Draft { room: self.backend.room.clone(), parent, is_edit, ..Draft::default() },
         );
+        self.ledger.note_parent(&self.hosts[at], &draft);
         self.command(at, Command::Send(draft));
         self.count("drafts");
     }

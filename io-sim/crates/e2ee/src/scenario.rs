@@ -369,6 +369,7 @@ impl<S: Suite> Scenario<S> {
                 );
             }
             (Some(Command::Send(draft)), Ok(position)) => {
+                self.ledger.check_parent(host, &draft)?;
                 let draft = self.ledger.on_sent(&draft, &position);
                 host.absences.on_sent(draft, number(&position["seq"]));
             }
@@ -467,7 +468,7 @@ fn names_what_is_lost(command: &Command, error: &Failure) -> bool {
         "room_unknown" | "room_deleted" => true,
         "device_unknown" => matches!(command, Command::Revoke(_)),
         // Another entry may have the parent's position now.
-        "position_ahead" | "forbidden" | "not_erasable" => {
+        "position_ahead" | "position_retracted" | "forbidden" | "not_erasable" => {
             matches!(command, Command::Send(draft) if draft.parent > 0)
         }
         _ => false,

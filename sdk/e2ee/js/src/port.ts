@@ -85,6 +85,10 @@ export class Port implements Endpoint {
     const draft = this.failed.get(id)?.draft;
     if (!draft || this.#retrying.has(id)) return undefined;
 
+    // The draft's parent is lost, and its sequence number may now name another message.
+    const { error } = this.failed.get(id)!;
+    if (error.name === "position_retracted") throw toError(error);
+
     this.#retrying.add(id);
     try {
       const queued = await this.queue(draft);

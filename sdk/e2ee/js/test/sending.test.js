@@ -1,6 +1,7 @@
 // Idempotency keys, slow mode and mentions of the room.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { ServerError } from "tigerchat";
 import { bodies, device, pair, until } from "./support.js";
 
 test("a job that is repeated at once, after a restart or on another device sends one message", async (t) => {
@@ -47,4 +48,18 @@ test("only a moderator mentions the room, also with a message that is retried af
   await again.retry(again.failed[0].entry.id);
   const { messages } = await until(t, ada.timeline(room), ({ messages }) => messages[0]?.mentioned);
   assert.equal(messages[0].text, "everyone");
+});
+
+test("the edit of a lost message cannot be retried, because another message may have its sequence number", async (t) => {
+  const { room, ada, bob } = await pair(t);
+  const { seq } = await ada.publish(room, "innocent");
+  const call = ada.client.call.bind(ada.client);
+  const lost = new ServerError({ code: 14010, name: "position_retracted" });
+  const { mock } = t.mock.method(ada.client, "call", (method, ...rest) => (method === "edit" ? Promise.reject(lost) : call(method, ...rest)));
+  await assert.rejects(ada.edit(room, seq, "edited"), { reason: "position_retracted" });
+  mock.restore();
+
+  await assert.rejects(ada.retry(ada.failed[0].entry.id), { reason: "position_retracted" });
+  assert.equal(ada.failed.length, 1);
+  assert.deepEqual(await bodies(bob, room), ["innocent"]);
 });

@@ -9,8 +9,15 @@ use crate::bed::{ADA, BOB, Bed, ROOM, team};
 
 /// bob's device stores a draft, and stops before it can send it. Returns the id of the command.
 fn queue(bed: &mut Bed<ModelCrypto>, room: &str) -> String {
+    queue_draft(bed, draft(room))
+}
+
+fn draft(room: &str) -> Draft {
+    Draft { room: room.into(), body: Some(json!("secret").to_string()), ..Draft::default() }
+}
+
+fn queue_draft(bed: &mut Bed<ModelCrypto>, draft: Draft) -> String {
     bed.intercept(|_, _, _, _| Err(json!(Failure::from(Cause::Unanswered))));
-    let draft = Draft { room: room.into(), body: Some(json!("secret").to_string()), ..Draft::default() };
     let id = bed.begin(BOB, Command::Send(draft));
     bed.pass(100);
     bed.stop(BOB);
@@ -84,4 +91,56 @@ fn a_restore_that_has_the_device_gets_a_draft_whoever_the_members_are() {
     bed.backend("member_set", json!({"room": ROOM, "user": "cy", "role": "member"}));
 
     assert_eq!(resume(&mut bed, &id).unwrap()["left_out"], json!(["cy"]));
+}
+
+/// A restore loses bob's message, whose sequence goes to a message from his other device. That message is dated
+/// before the lost one if the restored cluster's clock is behind.
+fn assert_lost_parent_is_refused(is_edit: bool, is_clock_behind: bool) {
+    let mut bed = team_with_group();
+    let sibling = bed.add_sibling(BOB);
+    bed.send(sibling, ROOM, "joined");
+    bed.stop(sibling);
+    bed.stop(ADA);
+    let backup = bed.server.clone();
+    let backup_time = bed.now;
+
+    bed.now += 3_600_000;
+    let parent = (0..10).map(|_| bed.send(BOB, ROOM, "lost")).max().unwrap();
+    let id = queue_draft(&mut bed, Draft { parent, is_edit, ..draft(ROOM) });
+
+    if is_clock_behind {
+        bed.now = backup_time;
+        bed.server = backup.clone();
+    }
+    bed.restore(&backup);
+    bed.start(sibling);
+    while bed.send(sibling, ROOM, "innocent") < parent {}
+    let texts = bed.read(sibling, ROOM);
+
+    assert!(resume(&mut bed, &id).unwrap_err().is(Cause::PositionRetracted));
+    assert_eq!(bed.read(sibling, ROOM), texts);
+}
+
+#[test]
+fn an_edit_or_a_reply_does_not_reach_the_message_that_replaces_its_lost_parent() {
+    assert_lost_parent_is_refused(true, false);
+    assert_lost_parent_is_refused(false, false);
+}
+
+#[test]
+fn an_edit_does_not_reach_a_replacement_that_is_dated_before_its_lost_parent() {
+    assert_lost_parent_is_refused(true, true);
+}
+
+#[test]
+fn an_edit_is_sent_if_its_message_has_survived_the_loss_of_later_entries() {
+    let mut bed = team_with_group();
+    let parent = bed.send(BOB, ROOM, "kept");
+    let backup = bed.server.clone();
+    bed.send(BOB, ROOM, "lost");
+    let id = queue_draft(&mut bed, Draft { parent, is_edit: true, ..draft(ROOM) });
+    bed.restore(&backup);
+
+    resume(&mut bed, &id).unwrap();
+    assert_eq!(bed.read(ADA, ROOM), ["hello", "kept", "secret"]);
 }

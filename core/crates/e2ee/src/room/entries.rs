@@ -65,6 +65,9 @@ impl<C: Crypto> Room<C> {
         self.state.seq = seq;
         let is_doubted = seq <= self.state.doubted;
         if is_doubted {
+            if self.replaces_hidden_text(entry) {
+                self.retract_parents(cx, seq..=seq);
+            }
             cx.out.writes.push(Write::Confirm {
                 room: self.name.clone(),
                 seq,

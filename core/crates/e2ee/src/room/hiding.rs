@@ -226,6 +226,13 @@ impl<C: Crypto> Room<C> {
         }
     }
 
+    /// Whether texts with the entry's sequence are hidden, and none of them is the entry's.
+    pub(super) fn replaces_hidden_text(&self, entry: &Value) -> bool {
+        let seq = entry.number("seq");
+        let is_taken = self.hiding.tail(self.state.epoch, seq).next().is_some_and(|(_, it)| it.seq == seq);
+        is_taken && !self.hiding.texts.contains_key(&name_of(self.state.epoch, seq, entry.text("time")))
+    }
+
     /// The log may have lost an edit of an erased message. A hidden message with that sequence is another, and keeps its edits.
     pub(super) fn erase_hidden_edits(&mut self, message: u64) {
         let later = || self.hiding.tail(self.state.epoch, message);

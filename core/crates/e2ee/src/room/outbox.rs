@@ -3,6 +3,8 @@
 //! Invariant: a ciphertext is stored with the group's new state before it is sent. The same bytes are retried until the
 //! server has committed or refused them, and only then is the draft encrypted again.
 
+use std::ops::RangeInclusive;
+
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -253,6 +255,12 @@ impl<C: Crypto> Room<C> {
             cx.done_once(item.id, outcome);
         }
         self.end_write(cx);
+    }
+
+    /// Fails the edits of lost messages, and the replies to them. Other messages get those sequence numbers.
+    pub(super) fn retract_parents(&mut self, cx: &mut Context<C>, lost: RangeInclusive<u64>) {
+        let has_lost_parent = |it: &Item| it.draft.parent > 0 && lost.contains(&it.draft.parent);
+        self.fail_drafts(cx, &Cause::PositionRetracted.into(), &has_lost_parent);
     }
 
     pub(super) fn fail_drafts(

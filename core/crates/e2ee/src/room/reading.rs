@@ -309,6 +309,7 @@ impl<C: Crypto> Room<C> {
             if next <= self.state.seq || next > first || cx.unproven_clusters.contains_key(&cx.cluster) {
                 self.discard_ciphertext(cx);
             }
+            self.retract_parents(cx, next..=self.state.seq);
             self.skip_to(cx, last);
             // The new cluster's first entries may be dated before the lost ones, until its clocks are synchronized.
             let from = next.saturating_sub(PAGE.into()).min(forked_at + 1).max(first);

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use tigerchat_e2ee_core::crypto::Crypto;
-use tigerchat_e2ee_core::{Cause, Failure, Text};
+use tigerchat_e2ee_core::{Cause, Draft, Failure, Text};
 
 use super::entitlement::was_member;
-use super::{Drafted, Ledger, Verdict, number_of, require};
+use super::{Drafted, Ledger, Verdict, number_of, number_of_draft, require};
 use crate::absences::Point;
 use crate::backend::Log;
 use crate::host::{Host, Source};
@@ -99,6 +99,22 @@ impl Ledger {
     pub(crate) fn excuses_unsent(&self, host: &Host<impl Crypto>, error: &Failure) -> bool {
         let was_lost = self.forks > 0 && host.store.records.keys().any(|it| it.starts_with("unproven/"));
         self.excuses((was_lost && error.is(Cause::RoomUnproven)).then_some("device-withholds-draft"))
+    }
+
+    /// After a fork, the application itself may pick a text that its device is about to hide.
+    pub(crate) fn note_parent(&mut self, host: &Host<impl Crypto>, draft: &Draft) {
+        let parent = host.store.texts.get(&draft.parent).filter(|_| self.forks == 0);
+        self.drafts[number_of_draft(draft)].parent_time = parent.map(|it| it.time.clone());
+    }
+
+    /// An edit or a reply reaches the message for which it was written. An older store may never have read that message.
+    pub(crate) fn check_parent(&self, host: &Host<impl Crypto>, draft: &Draft) -> Verdict {
+        let meant = self.drafts[number_of_draft(draft)].parent_time.as_ref();
+        let reached = host.store.texts.get(&draft.parent);
+        let is_same = meant.zip(reached).is_none_or(|(time, text)| *time == text.time);
+        require(NAME, is_same || host.was_restored, || {
+            format!("{draft:?} was for the message of {meant:?}, and has reached {reached:?}")
+        })
     }
 
     pub(super) fn check_once(&self, host: &Host<impl Crypto>, text: &Text) -> Verdict {

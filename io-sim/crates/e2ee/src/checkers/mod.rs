@@ -57,6 +57,8 @@ impl Position {
 pub(crate) struct Drafted {
     author: String,
     draft: Draft,
+    /// The time of the message that it edits or answers, if it was written before any fork.
+    parent_time: Option<String>,
     position: Option<Position>,
     /// The members who had no device in the group.
     left_out: Vec<String>,
@@ -102,6 +104,7 @@ impl Ledger {
         self.drafts.push(Drafted {
             author: author.into(),
             draft: draft.clone(),
+            parent_time: None,
             position: None,
             left_out: Vec::new(),
             was_interrupted: false,
