@@ -1,6 +1,6 @@
 """The planted faults in linked, global and encrypted rooms. `planted` describes their form."""
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from rehearsal.checks import Failure
 from rehearsal.expected import Expected, Text
@@ -17,7 +17,7 @@ TENANT = "default"
 
 
 def send(planted: "Planted", room: str) -> Ack:
-    subject = {"tenant": TENANT, "room": room, "marker": planted.record.new_marker()}
+    subject: dict[str, Any] = {"tenant": TENANT, "room": room, "marker": planted.record.new_marker()}
     planted.record.add(Attempt(**subject, user="backend", sdk="http"))
     receipt = planted.stage.call(TENANT, "publish", room=room, body={"text": subject["marker"]})
     return planted.record.add(Ack(**subject, seq=int(receipt["seq"])))

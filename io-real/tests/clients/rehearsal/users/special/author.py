@@ -2,6 +2,7 @@
 
 import abc
 from random import Random
+from typing import Any
 
 from rehearsal.record import Ack, Attempt, Erasure, ErasureAttempt
 from rehearsal.users.activities import Activities
@@ -61,7 +62,7 @@ class Author(abc.ABC):
     def erase(self, random: Random) -> None:
         if message := self.choose(random):
             self.messages.remove(message)
-            subject = {"tenant": self.tenant, "room": message.room, "marker": message.marker}
+            subject: dict[str, Any] = {"tenant": self.tenant, "room": message.room, "marker": message.marker}
             self.record.add(ErasureAttempt(**subject, user=self.name))
             self.record.add(Erasure(**subject, **self.send_erasure(message)))
 
@@ -72,8 +73,8 @@ class Author(abc.ABC):
         message = random.choice([self.messages[-1], random.choice(self.messages)])
         return message if self.sees(message) and not self.record.all(Erasure, marker=message.marker) else None
 
-    def begin(self, room: str, marker: str | None = None, **fields: object) -> Attempt:
-        author = {"tenant": self.tenant, "user": self.name, "sdk": self.sdk}
+    def begin(self, room: str, marker: str | None = None, **fields: Any) -> Attempt:
+        author: dict[str, Any] = {"tenant": self.tenant, "user": self.name, "sdk": self.sdk}
         return self.record.add(Attempt(**author, room=room, marker=marker or self.record.new_marker(), **fields))
 
     def complete(self, attempt: Attempt) -> None:

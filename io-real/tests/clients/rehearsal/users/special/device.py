@@ -3,6 +3,7 @@
 from functools import partial
 from pathlib import Path
 from random import Random
+from typing import Any
 
 from rehearsal.record import Attempt, File
 from rehearsal.users.activities import Activities
@@ -76,7 +77,7 @@ class Device(Author):
         file = self.app.do("upload", room=room, content=f"File {marker}\n")
         self.files[message] = [file]
 
-        subject = {"tenant": self.tenant, "room": room, "user": self.name}
+        subject: dict[str, Any] = {"tenant": self.tenant, "room": room, "user": self.name}
         self.record.add(File(**subject, marker=marker, message=message, id=file["id"], sha256=file["sha256"]))
 
     def sees(self, message: Attempt) -> bool:

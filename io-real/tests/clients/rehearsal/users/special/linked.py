@@ -2,6 +2,7 @@
 
 from functools import partial
 from random import Random
+from typing import Any
 
 from rehearsal.record import Ack, Attempt, Link, Room
 from rehearsal.users.activities import Activities
@@ -9,7 +10,6 @@ from rehearsal.users.rooms import Rooms
 from rehearsal.users.special.author import CHAT_SECONDS, text_of
 from rehearsal.users.special.matrix import MatrixUser
 from rehearsal.users.special.visits import Visitor
-from rehearsal.users.user import position_of
 
 PRIVATE = "linked-private"
 # The TigerChat user in the private room, for whom the backend acts.
@@ -60,7 +60,7 @@ class LinkedRooms:
         self.record.add(Link(tenant=self.tenant, room=room, matrix_room=self.links[room], reader_token=token))
 
     def write_as_host(self, random: Random) -> None:
-        subject = {"tenant": self.tenant, "room": PRIVATE, "marker": self.record.new_marker()}
+        subject: dict[str, Any] = {"tenant": self.tenant, "room": PRIVATE, "marker": self.record.new_marker()}
         attempt = self.record.add(Attempt(**subject, user=HOST, sdk="backend"))
         receipt = self.stage.call(self.tenant, "publish", HOST, room=PRIVATE, body={"text": text_of(attempt)})
-        self.record.add(Ack(**subject, **position_of(receipt)))
+        self.record.add(Ack(**subject, seq=int(receipt["seq"])))

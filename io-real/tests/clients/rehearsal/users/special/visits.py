@@ -5,6 +5,7 @@ import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
+from typing import Any
 
 from rehearsal.record import Membership
 from rehearsal.users.activities import Activities
@@ -38,10 +39,10 @@ class Visitor:
     def set_membership(self, *, is_member: bool) -> None:
         began = time.time()
         method = "member_set" if is_member else "member_remove"
-        subject = {"room": self.room, "user": self.user}
+        subject: dict[str, Any] = {"room": self.room, "user": self.user}
         reply = self.activities.stage.ask(self.tenant, method, **subject, idempotency_key=uuid.uuid4().hex)
         if "error" in reply:
             raise SdkError(f"{method} {self.room}", reply["error"])
 
-        change = {"is_member": is_member, "began": began, **position_of(reply[method])}
+        change: dict[str, Any] = {"is_member": is_member, "began": began, **position_of(reply[method])}
         self.activities.record.add(Membership(tenant=self.tenant, **subject, **change))
