@@ -23,7 +23,7 @@ def quarrel(rooms: Rooms, users: list[User], random: Random) -> None:
         target.wait_for(command)
         if bool(command.outcome.exception()) != is_blocked:
             text = f"has written to {room} during a block" if is_blocked else f"cannot write to {room} after a block"
-            user.activities.note(Surprise(str(target), text, Excuse.STEP_WITH_LOSS, began))
+            user.activities.note(Surprise(str(target), text, Excuse.LOSS, began))
 
         user.activities.pause(random.uniform(2, 10))
 

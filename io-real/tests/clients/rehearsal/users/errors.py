@@ -15,12 +15,14 @@ TEMPORARY = set(re.findall(r"^\| \d+ \| `(\w+)` \| yes \|", REGISTRY, re.MULTILI
 AFTER_LOSS = {"not_member", "position_ahead", "position_retracted", "attachment_unknown"}
 # The longest pause of an SDK between two attempts to connect.
 BACKOFF_SECONDS = 10
+# Nobody repeats the lost addition of a guest, who is then refused until the visit ends.
+VISIT_SECONDS_MAX = 80
 
 
 class Excuse(enum.Enum):
     NONE = enum.auto()
     ANY_STEP = enum.auto()
-    STEP_WITH_LOSS = enum.auto()
+    LOSS = enum.auto()
 
 
 class SdkError(Exception):
@@ -39,7 +41,7 @@ class SdkError(Exception):
     def excuse(self) -> Excuse:
         if self.is_temporary:
             return Excuse.ANY_STEP
-        return Excuse.STEP_WITH_LOSS if self.name in AFTER_LOSS else Excuse.NONE
+        return Excuse.LOSS if self.name in AFTER_LOSS else Excuse.NONE
 
 
 @dataclass(frozen=True)
@@ -53,12 +55,14 @@ class Surprise:
     ended: float = field(default_factory=time.time)
 
     def is_excused(self, record: Record) -> bool:
-        steps = record.all(OperatorStep)
-        steps = [step for step in steps if step.began <= self.ended and self.began <= step.time + BACKOFF_SECONDS]
+        if self.excuse is Excuse.LOSS:
+            return any(self.overlaps(loss.cut, loss.time + VISIT_SECONDS_MAX) for loss in record.all(Loss))
+        if self.excuse is Excuse.ANY_STEP:
+            return any(self.overlaps(step.began, step.time + BACKOFF_SECONDS) for step in record.all(OperatorStep))
+        return False
 
-        if self.excuse is Excuse.STEP_WITH_LOSS:
-            return any(step.began <= loss.time <= step.time for step in steps for loss in record.all(Loss))
-        return self.excuse is Excuse.ANY_STEP and bool(steps)
+    def overlaps(self, start: float, end: float) -> bool:
+        return start <= self.ended and self.began <= end
 
     def as_problem(self) -> Problem:
         return Problem(time=self.ended, source=self.source, error=self.error)

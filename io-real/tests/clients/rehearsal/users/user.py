@@ -101,7 +101,7 @@ class User:
         subscription.error = error
         subscription.messages = {}
         if not subscription.expects_refusal and not self.is_being_deleted:
-            excuse = Excuse.STEP_WITH_LOSS if error == "not_member" else Excuse.NONE
+            excuse = Excuse.LOSS if error == "not_member" else Excuse.NONE
             text = f"the subscription to {subscription.room} has ended: {error}"
             self.activities.note(Surprise(str(self), text, excuse, time.time()))
 
@@ -148,7 +148,7 @@ class User:
         # Any message in a direct room can meet a block. `quarrel` tests when a block begins and ends.
         if error.name != "blocked" or not attempt.room.startswith("@"):
             # An outbox must outlast any outage, so a temporary error has no excuse here.
-            excuse = Excuse.STEP_WITH_LOSS if error.name in AFTER_LOSS else Excuse.NONE
+            excuse = Excuse.LOSS if error.name in AFTER_LOSS else Excuse.NONE
             self.activities.note(Surprise(str(self), f"{attempt.marker}: {error}", excuse, attempt.time))
 
     def wait_for(self, command: Command) -> None:
