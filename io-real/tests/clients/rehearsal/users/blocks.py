@@ -2,6 +2,7 @@
 
 import time
 from random import Random
+from typing import Any
 
 from rehearsal.record import Block
 from rehearsal.users.errors import Excuse, SdkError, Surprise
@@ -16,7 +17,7 @@ def quarrel(rooms: Rooms, users: list[User], random: Random) -> None:
     for is_blocked in (True, False):
         began = time.time()
         set_block(user, target, is_blocked)
-        subject = {"tenant": user.tenant, "room": room, "user": user.name, "target": target.name}
+        subject: dict[str, Any] = {"tenant": user.tenant, "room": room, "user": user.name, "target": target.name}
         user.record.add(Block(**subject, is_blocked=is_blocked, began=began))
 
         command = target.publish(room)

@@ -2,6 +2,7 @@
 
 import hashlib
 from random import Random
+from typing import Any
 
 from rehearsal.record import Erasure, ErasureAttempt, File, Shown, marker_in
 from rehearsal.users.errors import SdkError
@@ -41,7 +42,7 @@ def send_file(user: User, room: str, random: Random) -> None:
     attachment = user.app.do("upload", room=room, content=content)
 
     message = user.record.new_marker()
-    subject = {"tenant": user.tenant, "room": room, "user": user.name}
+    subject: dict[str, Any] = {"tenant": user.tenant, "room": room, "user": user.name}
     digest = hashlib.sha256(content.encode()).hexdigest()
     user.record.add(File(**subject, marker=marker, message=message, id=attachment["id"], sha256=digest))
     user.publish(room, message, attachment=attachment)
@@ -70,7 +71,7 @@ def edit(user: User, room: str, random: Random) -> None:
 
 def erase(user: User, room: str, random: Random) -> None:
     if message := choose_own(user, room, random):
-        subject = {"tenant": user.tenant, "room": room, "marker": message.marker}
+        subject: dict[str, Any] = {"tenant": user.tenant, "room": room, "marker": message.marker}
         user.record.add(ErasureAttempt(**subject, user=user.name))
         receipt = user.change("erase", message).result()
         user.record.add(Erasure(**subject, **position_of(receipt)))

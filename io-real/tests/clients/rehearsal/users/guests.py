@@ -2,6 +2,7 @@
 
 import time
 from random import Random
+from typing import Any
 
 from rehearsal.record import Deletion, Membership
 from rehearsal.stage.backend import Backend
@@ -68,7 +69,7 @@ class Guests:
         method = "member_set" if is_member else "member_remove"
         receipt = self.stage.call(self.tenant, method, room=room, user=user.name)
 
-        subject = {"tenant": self.tenant, "room": room, "user": user.name}
+        subject: dict[str, Any] = {"tenant": self.tenant, "room": room, "user": user.name}
         user.record.add(Membership(**subject, is_member=is_member, began=began, **position_of(receipt)))
 
     def delete(self, user: User, *, erases: bool) -> None:

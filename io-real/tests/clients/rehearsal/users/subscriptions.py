@@ -2,6 +2,7 @@
 
 import itertools
 from dataclasses import dataclass
+from typing import Any
 
 from rehearsal.record import Discontinuity, Record, Shown, marker_in
 
@@ -24,7 +25,7 @@ class Subscription:
         self.record = record
         self.room = room
         self.name = f"subscription-{next(NUMBERS)}"
-        self.subject = {"tenant": tenant, "room": room, "user": user, "subscription": self.name}
+        self.subject: dict[str, Any] = {"tenant": tenant, "room": room, "user": user, "subscription": self.name}
         self.messages: dict[int, Message] = {}
         self.position = 0
         self.has_been_live = False

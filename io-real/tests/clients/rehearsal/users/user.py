@@ -3,6 +3,7 @@
 import threading
 import time
 from concurrent.futures import Future
+from typing import Any
 
 from rehearsal.record import Ack, Attempt, Failed, marker_in
 from rehearsal.users.activities import Activities
@@ -16,7 +17,7 @@ RECENT_ENTRIES = 30
 TIMELINE_MESSAGES_MAX = 100_000
 
 
-def position_of(receipt: dict) -> dict[str, int]:
+def position_of(receipt: dict) -> dict[str, Any]:
     return {name: int(receipt[name]) for name in ("seq", "shard", "op")}
 
 
@@ -130,18 +131,19 @@ class User:
         return self.app.submit("change", method=method, room=message.room, seq=str(message.seq), **fields)
 
     def begin(self, room: str, marker: str, edits: str | None = None) -> Attempt:
-        author = {"tenant": self.tenant, "user": self.name, "sdk": self.sdk}
+        author: dict[str, Any] = {"tenant": self.tenant, "user": self.name, "sdk": self.sdk}
         return self.record.add(Attempt(**author, room=room, marker=marker, edits=edits, is_offline=self.is_offline))
 
     def on_outcome(self, attempt: Attempt, outcome: Future[dict]) -> None:
-        if error := outcome.exception():
+        error = outcome.exception()
+        if isinstance(error, SdkError):
             self.on_failure(attempt, error)
         else:
             position = position_of(outcome.result())
             self.record.add(Ack(tenant=self.tenant, room=attempt.room, marker=attempt.marker, **position))
 
     def on_failure(self, attempt: Attempt, error: SdkError) -> None:
-        subject = {"tenant": self.tenant, "room": attempt.room, "marker": attempt.marker}
+        subject: dict[str, Any] = {"tenant": self.tenant, "room": attempt.room, "marker": attempt.marker}
         is_certain = not error.is_temporary and error.name != "key_too_old"
         self.record.add(Failed(**subject, error=error.name, is_certain=is_certain))
 
