@@ -16,6 +16,7 @@ ROOT = Path(__file__).parents[3]
 BINARY = os.environ.get("TIGERCHAT", str(ROOT / "target/release/tigerchat"))
 # Generous: a loaded machine is slow, not wrong.
 PATIENCE = 60
+POLL_SECONDS = 0.02
 NO_RATE_LIMITS = {
     "limits.user_commands_per_second": 0,
     "limits.address_commands_per_second": 0,
@@ -33,7 +34,7 @@ def wait_until(what, is_true):
     deadline = time.monotonic() + PATIENCE
     while not (result := is_true()):
         assert time.monotonic() < deadline, f"not yet: {what}"
-        time.sleep(0.02)
+        time.sleep(POLL_SECONDS)
     return result
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from relays import Region
 from two_regions import MAIN, WEST, Regions
 
+import servers
 from bridges import Bridge
 from homeservers import Synapse
 from receiver import Receiver
@@ -69,6 +70,8 @@ class Stage(contextlib.ExitStack):
         self.folder.mkdir(parents=True, exist_ok=True)
         # No proxy's variable may send a request away from the stage.
         os.environ.update(no_proxy="*", NO_PROXY="*")
+        # Frequent polls would add to the latency that the users measure.
+        servers.POLL_SECONDS = 0.2
         self.network = self.enter_context(Network())
 
         self.store = Store(self.folder / "store")

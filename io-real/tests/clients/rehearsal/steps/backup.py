@@ -3,6 +3,7 @@
 import contextlib
 import json
 import tempfile
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
@@ -14,6 +15,9 @@ from rehearsal.stage.backend import Backend
 from rehearsal.stage.deployment import TIMEOUTS
 from rehearsal.steps.witness import Witness
 from servers import wait_until
+
+# The copy outlives `timeouts.session_lease`. Until then, the edges in its backup count as the senders of its webhooks.
+COPY_SECONDS = 20
 
 
 @contextlib.contextmanager
@@ -57,6 +61,7 @@ def back_up_and_restore(stage: Stage, record: Record, random: Random) -> None:
 
         wait_until("the copy has removed its own file", lambda: own.attachment not in stage.bucket.attachments())
         wait_until("the copy's other removals wait", lambda: copy["a"].metric("attachment_removals_waiting"))
+        time.sleep(COPY_SECONDS)
 
     witness.expect(before, after)
     assert witness.can_download(before) and witness.can_download(after), "the copy has removed a file of production"
