@@ -141,7 +141,7 @@ class Expected:
 def streamed_copies(record: Record) -> dict[str, list[list[Streamed]]]:
     """Each room's entries from the change stream: a list for each time that the stream was read from its start."""
     copies: dict[str, list[list[Streamed]]] = defaultdict(lambda: [[]])
-    for fact in record.all(Streamed | StreamRestart):
+    for fact in record.both(Streamed, StreamRestart):
         if isinstance(fact, Streamed):
             copies[path_of(fact)][-1].append(fact)
             continue

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable
-from typing import Self
+from typing import Any, Self
 
 import yaml
 
@@ -24,7 +24,7 @@ from stores import describe, put
 TENANT = "default"
 ROOM = "planted"
 AUTHOR = "planter"
-IN_ROOM = {"tenant": TENANT, "room": ROOM}
+IN_ROOM: dict[str, Any] = {"tenant": TENANT, "room": ROOM}
 
 NODE_DOWN = "TigerChatNodeDown"
 # Twice the time after which that alert fires on the stage.
@@ -33,7 +33,7 @@ LEAKING_PROGRAM = """
 import sys, time
 kept = []
 while True:
-    kept += [open(sys.argv[1], "ab", buffering=0), b"x" * 400_000]
+    kept += [open(sys.argv[1], "ab", buffering=0), b"x" * 800_000]
     kept[-2].write(kept[-1])
     time.sleep(1)
 """
@@ -62,6 +62,9 @@ class Planted(contextlib.ExitStack):
                 self.due[name] = FAULTS[name](self)
 
     def plant(self) -> None:
+        # The leak has been sampled for long enough.
+        self.close()
+
         if self.names:
             self.stage.call(TENANT, "room_create", room=ROOM, members=[AUTHOR])
             self.record.add(Room(**IN_ROOM, kind="private", members=[AUTHOR]))
@@ -202,12 +205,14 @@ def stopped_service(planted: Planted) -> list[Failure]:
 def leak(planted: Planted) -> list[Failure]:
     """A further process of the stage keeps memory and descriptors, and fills the bridge's data folder."""
     stage = planted.stage
-    process = subprocess.Popen([sys.executable, "-c", LEAKING_PROGRAM, stage.data_folders()["bridge"] / "leak"])
+    file = stage.data_folders()["bridge"] / "leak"
+    process = subprocess.Popen([sys.executable, "-c", LEAKING_PROGRAM, file])
+    planted.callback(file.unlink, missing_ok=True)
     planted.callback(process.wait)
     planted.callback(process.kill)
 
     processes = stage.processes
-    stage.processes = lambda: processes() | {"leak": process.pid}
+    stage.processes = lambda: processes() | {"leak": process.pid}  # type: ignore[method-assign]
 
     names = {"memory": "leak", "descriptors": "leak", "disk": "bridge"}
     return [Failure("resources", resource, f"{name}: keeps growing") for resource, name in names.items()]

@@ -291,6 +291,7 @@ class Problem(Fact):
 
 
 F = TypeVar("F", bound=Fact)
+G = TypeVar("G", bound=Fact)
 
 
 def subclasses(base: type[Fact]) -> dict[str, type[Fact]]:
@@ -331,6 +332,11 @@ class Record:
         with self._lock:
             facts = [fact for fact in self._facts if isinstance(fact, kind)]
         return [fact for fact in facts if all(getattr(fact, name) == value for name, value in fields.items())]
+
+    def both(self, first: type[F], second: type[G]) -> list[F | G]:
+        """The facts of two kinds, in their common order."""
+        with self._lock:
+            return [fact for fact in self._facts if isinstance(fact, (first, second))]
 
     def new_marker(self) -> str:
         """A random word, so that an index cannot store it as a short difference from another marker."""

@@ -19,7 +19,7 @@ class Rights:
     def __init__(self, record: Record) -> None:
         self.losses = record.all(Loss)
         self.changes: dict[str, list[Change]] = defaultdict(list)
-        for change in record.all(Change):
+        for change in record.both(Membership, Deletion):
             self.changes[change.user].append(change)
 
     def last_change(self, room: Room, user: str, time: float) -> Change | None:

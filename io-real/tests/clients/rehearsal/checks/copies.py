@@ -16,7 +16,7 @@ def views_show_history(record: Record, observed: Observed) -> Iterator[Finding]:
     failed = {failure.marker for failure in record.all(Failed)}
 
     for view in observed.views:
-        path = path_of(view)
+        path = f"{view.tenant}/{view.room}"
         subject = f"{path} for {view.user} ({view.sdk})"
         if view.status != "ready":
             yield Finding("views", f"the timeline of {subject} is {view.status}")

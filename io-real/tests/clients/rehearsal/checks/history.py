@@ -97,7 +97,7 @@ def texts_keep_their_order(record: Record, observed: Observed) -> Iterator[Findi
     acknowledged: Counter[str] = Counter()
     sent: Counter[str] = Counter()
 
-    for fact in record.all(Attempt | Ack):
+    for fact in record.both(Attempt, Ack):
         if fact.marker not in positions:
             continue
         text = expected.texts[fact.marker]

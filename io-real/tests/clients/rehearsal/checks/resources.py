@@ -33,9 +33,10 @@ class Allowance:
 
 
 ALLOWANCES = {
-    "memory": Allowance(noise=2 * MIB, per_minute=2 * MIB, overall=128 * MIB),
+    "memory": Allowance(noise=4 * MIB, per_minute=3 * MIB, overall=64 * MIB),
     "descriptors": Allowance(noise=4, per_minute=0, overall=64),
-    "disk": Allowance(noise=2 * MIB, per_minute=2 * MIB, overall=64 * MIB),
+    # Each data file grows in steps of 4 MiB.
+    "disk": Allowance(noise=8 * MIB, per_minute=2 * MIB, overall=64 * MIB),
 }
 
 

@@ -96,7 +96,7 @@ class SmallRun:
         self.add(facts.Loss, cut=0, promoted=self.now)
         return entry
 
-    def sample(self, name: str, resource: str, values: list[int], since: int = 2) -> None:
+    def sample(self, name: str, resource: Any, values: list[int], since: int = 2) -> None:
         for time, value in enumerate(values, since):
             self.record.add(facts.ResourceSample(time=time, name=name, resource=resource, value=value))
 
@@ -119,7 +119,14 @@ class SmallRun:
 
         served = observed.served()
         shared = [entry.marker for entry in observed.history[f"{TENANT}/global"]]
-        stores = {"node": served, "index": served, "peer": shared, "bucket": ["kept-file"], "bridge": [], "logs": []}
+        stores: dict = {
+            "node": served,
+            "index": served,
+            "peer": shared,
+            "bucket": ["kept-file"],
+            "bridge": [],
+            "logs": [],
+        }
         observed.stores = [Store(kind, kind, dict.fromkeys(markers, "a file")) for kind, markers in stores.items()]
         return observed
 

@@ -40,7 +40,7 @@ def received_entries_are_kept(record: Record, observed: Observed) -> Iterator[Fi
 def subscriptions_are_continuous(record: Record, observed: Observed) -> Iterator[Finding]:
     expected = Expected(record)
     subscriptions = defaultdict(list)
-    for fact in record.all(Shown | Discontinuity):
+    for fact in record.both(Shown, Discontinuity):
         if fact.subscription:
             subscriptions[f"{fact.subscription} of {fact.user} to {path_of(fact)}"].append(fact)
 

@@ -175,7 +175,7 @@ def test_no_store_may_have_the_text_of_an_encrypted_room(run):
 @pytest.mark.parametrize("resource", ALLOWANCES)
 def test_steady_growth_fails_but_a_single_allocation_passes(run, resource):
     noise = ALLOWANCES[resource].noise
-    run.sample("b", resource, [noise] * 6 + [10 * noise] * 6)
+    run.sample("b", resource, [noise] * 6 + [5 * noise] * 6)
     assert run.failures() == []
 
     run.sample("c", resource, [second * noise for second in range(12)])

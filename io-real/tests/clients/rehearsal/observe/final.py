@@ -13,7 +13,7 @@ from typing import TypeVar
 from rehearsal.expected import REMOTE, Expected, path_of, streamed_copies
 from rehearsal.expected_in_matrix import ExpectedInMatrix
 from rehearsal.observe import crossings, served
-from rehearsal.observe.observed import Delivery, DeviceStore, Observed, Store
+from rehearsal.observe.observed import Delivery, DeviceStore, Observed, Store, StoreKind
 from rehearsal.observe.stored import BucketScanner, files_in, markers_below, scan_files, scan_index
 from rehearsal.record import Link, Problem, Record, Room, Streamed
 from rehearsal.stage import Stage
@@ -133,7 +133,7 @@ class Observer:
             # A read that meets a write can return a torn sector.
             return due.isdisjoint(store.markers) and not store.undecrypted_sectors
 
-        scans = [partial(self.scan_folder, name) for name in self.stage.data_folders()]
+        scans: list[Callable[[], Store]] = [partial(self.scan_folder, name) for name in self.stage.data_folders()]
         for scan in [BucketScanner(self.stage.bucket).scan, *scans]:
             self.observed.stores.append(self.caught_up(scan, is_clean))
 
@@ -147,7 +147,7 @@ class Observer:
         if name == "bridge":
             return scan_files("the bridge's database", "bridge", files_in(folder))
 
-        kind = "peer" if name == "peer" else "node"
+        kind: StoreKind = "peer" if name == "peer" else "node"
         return scan_files(f"node {name}", kind, files_in(folder), folder.parent / "master.key")
 
     def read_peer(self) -> None:

@@ -145,7 +145,7 @@ class Observed:
 
 def from_json(kind: Any, value: Any) -> Any:
     """The reverse of `dataclasses.asdict`, for dataclasses within lists and dictionaries."""
-    if dataclasses.is_dataclass(kind):
+    if isinstance(kind, type) and dataclasses.is_dataclass(kind):
         kinds = {it.name: it.type for it in dataclasses.fields(kind)}
         return kind(**{name: from_json(kinds[name], item) for name, item in value.items()})
     if typing.get_origin(kind) is list:

@@ -31,7 +31,7 @@ def read_history(backend: Backend, room: Room) -> list[Entry]:
 
 def read_changes(stage: Stage, tenant: str) -> dict[str, list[Entry]]:
     entries = defaultdict(list)
-    page = {"cursor": "start", "more": True}
+    page: dict = {"cursor": "start", "more": True}
     deadline = time.monotonic() + 2 * PATIENCE
 
     while page.get("more") or page.get("partial"):
@@ -76,7 +76,7 @@ def search_page(stage: Stage, tenant: str, user: str | None, **fields: object) -
 
 def search_room(stage: Stage, room: Room) -> list[Message]:
     hits = []
-    page = {"cursor": ""}
+    page: dict = {"cursor": ""}
     while "cursor" in page:
         page = search_page(stage, room.tenant, None, rooms=[room.room], limit=100, cursor=page["cursor"])
         hits += [Message(int(hit["seq"]), marker_in(hit["body"])) for hit in page["hits"]]

@@ -33,7 +33,7 @@ def files_in(folder: Path) -> list[Path]:
 
 def markers_below(folder: Path) -> dict[str, str]:
     """The name of a plain file with each marker."""
-    markers = {}
+    markers: dict[str, str] = {}
     for path in files_in(folder):
         with contextlib.suppress(FileNotFoundError):
             markers |= dict.fromkeys(markers_in(path.read_bytes()), path.name)
@@ -41,7 +41,7 @@ def markers_below(folder: Path) -> dict[str, str]:
 
 
 def scan_files(name: str, kind: StoreKind, paths: Iterable[Path], master_key_file: Path | None = None) -> Store:
-    markers = {}
+    markers: dict[str, str] = {}
     undecrypted = 0
 
     for path in paths:
@@ -61,7 +61,7 @@ def scan_files(name: str, kind: StoreKind, paths: Iterable[Path], master_key_fil
 def scan_index(folder: Path, candidates: Collection[str]) -> Store:
     """Only a part of a word is stored in one piece, so this finds only the markers in `candidates`."""
     traces = {marker: marker[UNSHARED_LETTERS].encode().translate(TO_STATES)[::-1] for marker in candidates}
-    markers = {}
+    markers: dict[str, str] = {}
 
     for path in files_in(folder):
         with contextlib.suppress(FileNotFoundError):
@@ -92,7 +92,7 @@ class BucketScanner:
         self.contents: dict[str, list[str]] = {}
 
     def scan(self) -> Store:
-        markers = {}
+        markers: dict[str, str] = {}
         for path in object_paths(self.bucket):
             if path not in self.contents:
                 self.contents[path] = self.read(path)
