@@ -1,6 +1,7 @@
 """The rooms of a tenant. Both tenants use the same names of rooms and users, so that a mix-up would show."""
 
 import itertools
+from concurrent.futures import ThreadPoolExecutor
 
 from rehearsal.record import Record, Room, RoomKind
 from rehearsal.stage import Stage
@@ -47,8 +48,9 @@ class Rooms:
     def create(self, room: str, purpose: RoomKind, members: list[str], **settings: object) -> dict:
         first = members[:CREATION_MEMBERS_MAX]
         created = self.stage.call(self.tenant, "room_create", room=room, members=first, **settings)
-        for user in members[CREATION_MEMBERS_MAX:]:
-            self.stage.call(self.tenant, "member_set", room=room, user=user)
+        others = members[CREATION_MEMBERS_MAX:]
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda user: self.stage.call(self.tenant, "member_set", room=room, user=user), others))
 
         is_open = settings.get("kind") == "open"
         self.record.add(Room(tenant=self.tenant, room=room, kind=purpose, members=members, is_open=is_open))
