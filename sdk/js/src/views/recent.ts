@@ -53,6 +53,7 @@ export class RecentViews extends Emitter<{ change: void }> {
   readonly #unwritten = new Set<string>();
   #uses = 0;
   #timer?: ReturnType<typeof setTimeout>;
+  #isWriting = false;
   #isClosed = false;
 
   constructor(storage: Storage, owner: Owner, options: RecentOptions) {
@@ -126,7 +127,8 @@ export class RecentViews extends Emitter<{ change: void }> {
 
   /** Starts the writes that are due, and empties the memory. */
   close(): void {
-    this.#write();
+    clearTimeout(this.#timer);
+    for (const key of this.#unwritten) void this.#write(key);
     this.#isClosed = true;
     this.#copies.clear();
   }
@@ -163,17 +165,27 @@ export class RecentViews extends Emitter<{ change: void }> {
   #writeLater(key: string): void {
     if (!this.#storage.store.clientRecords || (!this.#options.isStored && this.#copies.has(key))) return;
     this.#unwritten.add(key);
-    this.#timer ??= setTimeout(() => this.#write(), WRITE_DELAY_MS);
+    this.#schedule();
   }
 
-  #write(): void {
-    clearTimeout(this.#timer);
+  #schedule(): void {
+    this.#timer ??= setTimeout(() => void this.#writeInTurn(), WRITE_DELAY_MS);
+  }
+
+  /** Writes one copy at a time, because a new message waits for all writes that the store already has. */
+  async #writeInTurn(): Promise<void> {
     this.#timer = undefined;
-    for (const key of this.#unwritten) {
-      const copy = this.#options.isStored ? this.#copies.get(key) : undefined;
-      // A full disk must not stop the chat. The next write includes this record again.
-      this.#storage.put(key, copy).catch(() => this.#unwritten.add(key));
-    }
-    this.#unwritten.clear();
+    if (this.#isWriting) return this.#schedule();
+
+    this.#isWriting = true;
+    for (const key of [...this.#unwritten]) if (!this.#isClosed) await this.#write(key);
+    this.#isWriting = false;
+  }
+
+  #write(key: string): Promise<unknown> {
+    this.#unwritten.delete(key);
+    const copy = this.#options.isStored ? this.#copies.get(key) : undefined;
+    // A full disk must not stop the chat. The next write includes this record again.
+    return this.#storage.put(key, copy).catch(() => this.#unwritten.add(key));
   }
 }
