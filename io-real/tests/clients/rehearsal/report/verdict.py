@@ -1,9 +1,12 @@
 """The outcome of one claim about a run."""
 
+import re
 import textwrap
 from dataclasses import dataclass
 
 EXAMPLES = 5
+# The frames of a traceback, which would leave no space for its error.
+STACK = re.compile(r"Traceback \(most recent call last\):\n(  .*\n)*")
 
 
 @dataclass(frozen=True)
@@ -21,6 +24,6 @@ class Verdict:
 
     @property
     def examples(self) -> list[str]:
-        lines = [textwrap.shorten(violation, 400) for violation in self.violations[:EXAMPLES]]
+        lines = [textwrap.shorten(STACK.sub("", violation), 400) for violation in self.violations[:EXAMPLES]]
         omitted = len(self.violations) - len(lines)
         return [*lines, f"and {omitted} more"] if omitted else lines
