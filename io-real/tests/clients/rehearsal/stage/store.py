@@ -13,6 +13,8 @@ WITH_FOLDER_AS_TMP = 'exec 3<"$0" && mount --bind . /tmp && exec /proc/self/fd/3
 class Store(Seaweed):
     """SeaweedFS with its folder as its /tmp. It has sockets there whose names would be the same in two rehearsals."""
 
+    command: list[str]
+
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
         super().__init__(folder, HUB, starts=False)
