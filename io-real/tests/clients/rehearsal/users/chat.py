@@ -18,9 +18,16 @@ EMOJI = ("👍", "🐯", "🎉")
 
 def chat(user: User, random: Random) -> None:
     """Takes one action in one of the user's rooms."""
-    if len(user.app.commands) < WAITING_MAX:
-        (action,) = random.choices(list(WEIGHTS), list(WEIGHTS.values()))
-        action(user, random.choice(user.rooms), random)
+    if len(user.app.commands) >= WAITING_MAX:
+        return
+
+    (action,) = random.choices(list(WEIGHTS), list(WEIGHTS.values()))
+    room = random.choice(user.rooms)
+    try:
+        action(user, room, random)
+    except SdkError as error:
+        if not error.is_block_in(room):
+            raise
 
 
 def send(user: User, room: str, random: Random) -> None:
@@ -82,8 +89,7 @@ def react(user: User, room: str, random: Random) -> None:
         try:
             user.change("react", message, emoji=random.choice(EMOJI)).result()
         except SdkError as error:
-            is_erased = error.name == "message_erased" and may_be_erased(user, message)
-            if not is_erased and error.name != "blocked":
+            if error.name != "message_erased" or not may_be_erased(user, message):
                 raise
 
 

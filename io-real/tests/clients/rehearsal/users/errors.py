@@ -33,6 +33,10 @@ class SdkError(Exception):
         self.name: str = line.get("name") or NAMES.get(self.code, "client_error")
         super().__init__(f"{command}: {self.name}: {line.get('message', '')}")
 
+    def is_block_in(self, room: str) -> bool:
+        """Any write to a direct room can meet a block. `quarrel` tests when a block begins and ends."""
+        return self.name == "blocked" and room.startswith("@")
+
     @property
     def is_temporary(self) -> bool:
         return self.code == 0 or self.name in TEMPORARY

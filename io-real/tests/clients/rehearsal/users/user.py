@@ -147,8 +147,7 @@ class User:
         is_certain = not error.is_temporary and error.name != "key_too_old"
         self.record.add(Failed(**subject, error=error.name, is_certain=is_certain))
 
-        # Any message in a direct room can meet a block. `quarrel` tests when a block begins and ends.
-        if error.name != "blocked" or not attempt.room.startswith("@"):
+        if not error.is_block_in(attempt.room):
             # An outbox must outlast any outage, so a temporary error has no excuse here.
             excuse = Excuse.LOSS if error.name in AFTER_LOSS else Excuse.NONE
             self.activities.note(Surprise(str(self), f"{attempt.marker}: {error}", excuse, attempt.time))
