@@ -1,6 +1,8 @@
 //! `tigerchat-search`: see `docs/operating/search.md`.
 
 mod add;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod allocator;
 mod api;
 mod check;
 mod cluster;
@@ -46,6 +48,9 @@ struct File {
 }
 
 fn main() -> ExitCode {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    allocator::release_large_buffers();
+
     let command = Command::parse();
     tigerchat_service::process::run("tigerchat-search", async {
         match command {
