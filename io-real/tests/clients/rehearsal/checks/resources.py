@@ -64,21 +64,22 @@ def fault_of(samples: list[ResourceSample], steady_from: float, allowance: Allow
     if steady[0].pid != steady[-1].pid:
         return "nothing to judge: the process has restarted after the last step"
 
-    levels = [level_of(steady[part * length : (part + 1) * length]) for part in range(PARTS)]
+    levels = [floor_of(steady[part * length : (part + 1) * length]) for part in range(PARTS)]
     minutes = (steady[length].time - steady[0].time) / 60
     growth_max = allowance.noise + allowance.per_minute * minutes
     if all(later - earlier > growth_max for earlier, later in itertools.pairwise(levels)):
         return f"keeps growing: {levels} at intervals of {60 * minutes:.0f} s"
 
-    first = level_of(samples[:length])
+    first = statistics.median_low(sample.value for sample in samples[:length])
     run_minutes = (samples[-1].time - samples[0].time) / 60
     if levels[-1] > OVERALL_FACTOR * first + allowance.overall + allowance.per_minute * run_minutes:
         return f"has grown from {first} to {levels[-1]} during the run"
     return None
 
 
-def level_of(samples: list[ResourceSample]) -> int:
-    return statistics.median_low(sample.value for sample in samples)
+def floor_of(samples: list[ResourceSample]) -> int:
+    """Buffers and connections come and go, but only a leak raises the lowest value."""
+    return min(sample.value for sample in samples)
 
 
 RULES = (resources_level_off,)
