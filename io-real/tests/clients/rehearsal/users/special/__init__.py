@@ -1,5 +1,7 @@
 """The users of encrypted rooms, of Matrix and of the peer cluster."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 from rehearsal.record import Record
 from rehearsal.stage import Stage
 from rehearsal.users.activities import Activities
@@ -17,9 +19,10 @@ class SpecialUsers:
         self.linked = LinkedRooms(self.activities)
 
     def start(self) -> None:
-        self.activities.attempt("the linked rooms", self.linked.start)
-        self.activities.attempt("the global rooms", lambda: join_global_rooms(self.activities))
-        self.activities.attempt("the encrypted rooms", self.encrypted.start)
+        with ThreadPoolExecutor() as pool:
+            pool.submit(self.activities.attempt, "the linked rooms", self.linked.start)
+            pool.submit(self.activities.attempt, "the global rooms", lambda: join_global_rooms(self.activities))
+            pool.submit(self.activities.attempt, "the encrypted rooms", self.encrypted.start)
 
     def settle(self) -> None:
         """Ends the activities, and records what the devices show."""
