@@ -21,11 +21,14 @@ class PeerUser(Author):
         return self.backend.call(self.tenant, method, self.name, **parameters)
 
     def join(self, room: str) -> None:
-        def has_arrived() -> bool:
-            return "room_info" in self.backend.ask(self.tenant, "room_info", room=room)
+        """The room's home adds the user, because a peer of shard release 3 cannot."""
 
-        self.activities.wait(f"{room} in the peer cluster", has_arrived)
-        self.call("member_set", room=room, user=self.name)
+        def has_arrived() -> bool:
+            page = self.backend.ask(self.tenant, "members", room=room).get("members", {})
+            return any(member["user"] == self.name for member in page.get("members", []))
+
+        self.activities.stage.call(self.tenant, "member_set", room=room, user=self.name)
+        self.activities.wait(f"{self} in the peer's copy of {room}", has_arrived)
         self.rooms.append(room)
 
     def send_text(self, attempt: Attempt) -> dict:
