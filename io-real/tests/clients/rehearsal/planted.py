@@ -15,6 +15,7 @@ import yaml
 
 from rehearsal import planted_special
 from rehearsal.checks import Failure
+from rehearsal.observe.crossings import flush_global_room
 from rehearsal.observe.stored import object_paths
 from rehearsal.record import Ack, Attempt, Erasure, File, Outage, Record, Room, marker_in
 from rehearsal.stage import Stage
@@ -198,6 +199,8 @@ def silenced_alert(planted: Planted) -> list[Failure]:
 
 def stopped_service(planted: Planted) -> list[Failure]:
     """One of the two relays stays down."""
+    for room in planted.record.all(Room, kind="global"):
+        flush_global_room(planted.stage, room)
     planted.stage.relays["us"].kill()
     return [Failure("alerts", "Prometheus", "relay-us")]
 
