@@ -1,6 +1,8 @@
 """The rolling upgrade of both clusters and all services (docs/operating/upgrade.md)."""
 
+import json
 import re
+import subprocess
 from pathlib import Path
 from random import Random
 
@@ -50,7 +52,18 @@ def upgrade_cluster(cluster: Fragile, server: Path, random: Random) -> None:
 
 def releases(cluster: Fragile) -> set[int]:
     shards = cluster.serving_status()["leaders"] if cluster.is_sharded else [1]
-    return {cluster.rows("members", "--shard", shard)[0]["release"] for shard in shards}
+    return {release_of(cluster, shard) for shard in shards}
+
+
+def release_of(cluster: Fragile, shard: int) -> int:
+    """`members` waits only briefly for the replicas, so it is repeated."""
+    command = cluster.command("members", "--shard", shard, "--json")
+
+    def printed() -> bytes:
+        done = subprocess.run(command, capture_output=True, timeout=PATIENCE)
+        return done.stdout if done.returncode == 0 else b""
+
+    return json.loads(wait_until(f"shard {shard} shows its members", printed).splitlines()[0])["release"]
 
 
 def add_recommended_settings(cluster: Fragile) -> None:
