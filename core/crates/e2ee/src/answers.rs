@@ -21,8 +21,9 @@ pub(crate) const WINDOW: u64 = 200;
 pub(crate) const COPIES_MAX: usize = 45 * PADDING;
 const PADDING: usize = 256;
 const BITMAP_BYTES: usize = WINDOW as usize / 8;
-const SIGNATURE_BYTES: usize = 64;
-pub(crate) const AUDIENCE_ID_BYTES: usize = 16;
+pub(crate) const SIGNATURE_BYTES: usize = 64;
+/// Other devices supply lists, so an id must resist collisions. With a longer id, the largest text would not fit an answer.
+pub(crate) const AUDIENCE_ID_BYTES: usize = 24;
 const MAY_EXPIRE: u8 = 1;
 const PURPOSE: &str = "resending";
 
@@ -107,7 +108,7 @@ pub struct Answer {
     pub is_by_author: bool,
     /// Other devices see these, and need not supply them again.
     pub seqs: Spans,
-    /// From [`encrypt_copies`], with a copy for each sequence in order.
+    /// From [`encrypt_copies`], with a copy for each sequence in order. The lists of their audiences may follow.
     pub copies: Vec<u8>,
 }
 
@@ -200,6 +201,11 @@ pub fn encrypt_text(crypto: &mut impl Crypto, entry: &Value, text: &Text) -> Opt
     crypto.encrypt_symmetric(&key, &[], format!("{provenance}\n{}", body?).as_bytes())
 }
 
+/// Any other id could corrupt a vault's copy, which separates its fields with spaces and commas.
+pub(crate) fn is_audience_id(id: &str) -> bool {
+    id.len() == 2 * AUDIENCE_ID_BYTES && id.bytes().all(|it| it.is_ascii_hexdigit())
+}
+
 /// Completes the entry's text with what the supplier claims.
 pub(crate) fn decrypt_text(crypto: &impl Crypto, entry: &Value, text: Text, copy: &[u8]) -> Option<Text> {
     let plain = crypto.decrypt_symmetric(&copy_key(crypto, entry, &text)?, &[], copy)?;
@@ -207,7 +213,6 @@ pub(crate) fn decrypt_text(crypto: &impl Crypto, entry: &Value, text: Text, copy
     let Provenance { mut audiences, identity, approved, forwarded_by } =
         serde_json::from_str(provenance).ok()?;
 
-    // A vault's copy separates its fields with spaces and commas.
-    audiences.retain(|id| id.len() == 2 * AUDIENCE_ID_BYTES && id.bytes().all(|it| it.is_ascii_hexdigit()));
+    audiences.retain(|id| is_audience_id(id));
     Some(Text { audiences, identity, approved, forwarded_by, body: Some(body.into()), ..text })
 }

@@ -24,6 +24,7 @@ mod history;
 #[doc(hidden)]
 pub mod identity;
 mod json;
+mod lists;
 mod room;
 mod sending;
 mod spans;

@@ -52,13 +52,13 @@ fn vault(bed: &Bed<impl Suite>) -> Option<String> {
 }
 
 /// The vault's entries that have a piece.
-fn pieces(bed: &Bed<impl Suite>) -> Vec<Value> {
+pub(crate) fn pieces(bed: &Bed<impl Suite>) -> Vec<Value> {
     let entries = &bed.server.rooms[&vault(bed).unwrap()].entries;
     entries.iter().filter(|it| it["body"]["piece"].is_string()).cloned().collect()
 }
 
 /// Returns a stopped device of bob's, and its code.
-fn show_code(bed: &mut Bed<impl Suite>) -> (usize, String) {
+pub(crate) fn show_code(bed: &mut Bed<impl Suite>) -> (usize, String) {
     let mut options = Options::default();
     options.link = true;
     let new = bed.add_with("bob", options);
@@ -218,11 +218,13 @@ fn erasure_retention_and_deletion_free_the_space_of_a_backup() {
     let mut bed = with_backup(ModelCrypto::new(1));
     let [_, erased, _] = ["expired", "erased", "deleted"].map(|it| bed.send(ADA, ROOM, it));
     bed.backend("erase", json!({"room": ROOM, "seq": erased}));
-    assert_eq!(pieces(&bed).len(), 2);
+    let before = pieces(&bed);
+    assert_eq!(before.len(), 2);
 
+    // The expired piece had the list of the audience, which moves to a new piece.
     bed.room(ROOM).first = erased;
     bed.pass(61 * MINUTE);
-    assert_eq!(pieces(&bed).len(), 1);
+    assert_eq!(pieces(&bed).split_last().unwrap().1, &before[1..]);
 
     bed.backend("room_delete", json!({"room": ROOM}));
     assert_eq!(pieces(&bed).len(), 0);

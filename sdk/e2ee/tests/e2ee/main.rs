@@ -1,6 +1,7 @@
 //! Tests with real cryptography. `TIGERCHAT` names the server's binary.
 
 mod archives;
+mod audiences;
 mod authors;
 mod bed;
 mod claims;

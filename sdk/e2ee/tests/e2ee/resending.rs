@@ -217,20 +217,20 @@ fn an_invited_user_is_named_as_left_out_and_reads_after_the_first_login() {
     bed.now += 3 * DAY;
     bed.settle();
     bed.add("cy");
-    assert!(bed.read(CY, ROOM).is_empty(), "only the author knows whom it has left out");
+    assert_eq!(bed.read(CY, ROOM), ["welcome"], "bob has the author's statement");
 
     bed.start(ADA);
-    assert_eq!(bed.read(CY, ROOM), ["welcome"]);
+    assert!(bed.apps[CY].store.texts[ROOM].values().all(|it| it.approved));
 }
 
 /// Leaves only a new device of bob running, which has all its texts from the backup.
-fn replace_bob(bed: &mut Bed<impl Suite>) {
+pub(crate) fn replace_bob(bed: &mut Bed<impl Suite>) {
     run(bed, BOB, HistoryCommand::EnableBackup { accept_revoked: false }).unwrap();
     recover(bed);
 }
 
 /// The texts that a device gets back after it has lost them all.
-fn regained_texts(bed: &mut Bed<impl Suite>, app: usize) -> Vec<String> {
+pub(crate) fn regained_texts(bed: &mut Bed<impl Suite>, app: usize) -> Vec<String> {
     bed.apps[app].store.texts.clear();
     bed.start(app);
     bed.run(app, Command::Send(Draft { room: ROOM.into(), ..Draft::default() })).unwrap();

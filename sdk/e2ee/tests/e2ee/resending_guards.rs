@@ -15,13 +15,13 @@ use crate::history::{recover, run};
 use crate::resending::{CY, DAY, handshakes, lose_keys, trio};
 
 /// The keys with which a test signs handshakes.
-struct Signer {
-    seed: Key,
+pub(crate) struct Signer {
+    pub(crate) seed: Key,
     credential: Vec<u8>,
 }
 
 impl Signer {
-    fn of(bed: &Bed<impl Suite>, app: usize) -> Self {
+    pub(crate) fn of(bed: &Bed<impl Suite>, app: usize) -> Self {
         let mut keys: Value = serde_json::from_str(&bed.apps[app].store.records["keys"]).unwrap();
         Self {
             seed: serde_json::from_value(keys["seed"].take()).unwrap(),

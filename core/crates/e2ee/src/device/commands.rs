@@ -116,7 +116,7 @@ impl<C: Crypto> Device<C> {
                 self.awaited.push((id, Awaited::Revocation(device)));
             }
             Command::Export(texts) => {
-                let archive = archive::encode(cx, None, texts);
+                let archive = archive::encode(cx, &self.rooms, None, texts);
                 cx.done(id, Ok(archive.into()));
             }
             Command::Import(archive, code) => self.import(id, None, &archive, code.as_deref()),
@@ -145,13 +145,14 @@ impl<C: Crypto> Device<C> {
 
     pub(super) fn import(&mut self, id: String, part: Option<ArchivePart>, data: &str, code: Option<&str>) {
         let decode = |secret| archive::decode(&self.cx, &secret, part, data).ok_or(Cause::ArchiveInvalid);
-        let texts = match self.recovery_secret(code).and_then(decode) {
+        let mut texts = match self.recovery_secret(code).and_then(decode) {
             Ok(texts) => texts,
             Err(cause) => return self.cx.done(id, Err(cause.into())),
         };
 
-        for of_room in texts.chunk_by(|one, next| one.room == next.room) {
-            self.with_room(&of_room[0].room, |room, cx| room.import(cx, of_room));
+        for of_room in texts.chunk_by_mut(|one, next| one.room == next.room) {
+            let lines = archive::take_lists(&mut of_room[0]);
+            self.with_room(&of_room[0].room, |room, cx| room.import(cx, of_room, &lines));
         }
         self.awaited.push((id, Awaited::Import));
     }

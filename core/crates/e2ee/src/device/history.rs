@@ -68,7 +68,7 @@ impl<C: Crypto> Device<C> {
             }
             HistoryCommand::ReadRooms => return self.begin_catch_up(id, None, Purpose::Sync),
             HistoryCommand::ExportPart(part, texts) => {
-                Ok(archive::encode(&mut self.cx, Some(part), texts).into())
+                Ok(archive::encode(&mut self.cx, &self.rooms, Some(part), texts).into())
             }
             HistoryCommand::ImportPart(part, data, code) => {
                 return self.import(id, Some(part), &data, code.as_deref());
@@ -192,7 +192,7 @@ impl<C: Crypto> Device<C> {
     }
 
     pub(super) fn on_history_texts(&mut self, id: u64, texts: &[Text]) {
-        self.history.vaults.values_mut().for_each(|it| it.on_texts(&mut self.cx, id, texts));
+        self.history.vaults.values_mut().for_each(|it| it.on_texts(&mut self.cx, &self.rooms, id, texts));
         self.rooms.values_mut().for_each(|it| it.keep_stored_texts(id, texts));
     }
 

@@ -137,6 +137,7 @@ impl Vault {
                 let room = rooms
                     .entry(piece.room.clone())
                     .or_insert_with_key(|it| Room::load(it, &mut Records::new()));
+                room.import_lists(&piece.lines, piece.bucket().map_or(0, |it| *it.range().end()));
                 room.import_copies(cx, piece.items);
                 download.rooms.insert(piece.room);
             }

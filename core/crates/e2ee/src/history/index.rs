@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::piece::Piece;
 use crate::api::Text;
 use crate::envelope::{digest, hex};
+use crate::lists::id_of_line;
 
 /// The sequences in a bucket: one page of history.
 pub(super) const BUCKET: u64 = 200;
@@ -67,6 +68,9 @@ pub(super) struct Indexed {
     pub(super) seq: u64,
     pub(super) bucket: Bucket,
     pub(super) marks: Vec<Mark>,
+    /// The ids of its lists.
+    #[serde(default)]
+    pub(super) lists: Vec<String>,
     pub(super) size: usize,
     /// This device has written it, and need not import it.
     pub(super) is_own: bool,
@@ -77,8 +81,9 @@ impl Indexed {
     pub(super) fn new(seq: u64, piece: &Piece, is_own: bool) -> Option<Self> {
         Some(Self {
             seq,
-            bucket: Bucket::of(&piece.room, piece.items.first()?.seq),
+            bucket: piece.bucket()?,
             marks: piece.items.iter().map(|it| Mark::new(it.seq, it.time, it.is_forwarded)).collect(),
+            lists: piece.lines.lines().map(id_of_line).collect(),
             size: piece.size(),
             is_own,
         })

@@ -20,7 +20,7 @@ use crate::crypto::{Crypto, Key};
 use crate::envelope::hex;
 use crate::room::Room;
 
-type Rooms<C> = BTreeMap<String, Room<C>>;
+pub(crate) type Rooms<C> = BTreeMap<String, Room<C>>;
 
 /// The commands that move history. An optional recovery key stands in for the current one.
 #[derive(Clone, Debug, Deserialize)]

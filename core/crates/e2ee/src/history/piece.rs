@@ -5,6 +5,7 @@
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
+use super::index::{BUCKET, Bucket};
 use crate::api::Text;
 use crate::copies;
 use crate::crypto::{Crypto, Key};
@@ -17,7 +18,7 @@ const PADDING: usize = 256;
 /// An item's sequence, time, flag and length.
 const ITEM_HEAD: usize = 8 + 8 + 1 + 2;
 /// An upper bound of the bytes that a piece needs besides its items and its room's name.
-pub(super) const OVERHEAD: usize = PADDING + 32;
+pub(super) const OVERHEAD: usize = PADDING + 40;
 
 /// The encrypted copy of one text.
 pub(crate) struct Item {
@@ -32,6 +33,10 @@ pub(crate) struct Item {
 pub(super) struct Piece {
     pub(super) room: String,
     pub(super) items: Vec<Item>,
+    /// The bucket's number, which a piece without items needs.
+    number: u64,
+    /// Encoded lists of the audiences of the bucket's texts.
+    pub(super) lines: String,
 }
 
 fn associated_data(text: &Text) -> Vec<u8> {
@@ -96,8 +101,21 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 impl Piece {
+    pub(super) fn new(bucket: &Bucket) -> Self {
+        Self { room: bucket.room.clone(), number: bucket.number, ..Self::default() }
+    }
+
+    /// `None` for the empty piece.
+    pub(super) fn bucket(&self) -> Option<Bucket> {
+        match self.items.first() {
+            Some(item) => Some(Bucket::of(&self.room, item.seq)),
+            None if self.lines.is_empty() => None,
+            None => Some(Bucket::of(&self.room, self.number.saturating_mul(BUCKET))),
+        }
+    }
+
     pub(super) fn size(&self) -> usize {
-        OVERHEAD + self.room.len() + self.items.iter().map(Item::size).sum::<usize>()
+        OVERHEAD + self.room.len() + self.lines.len() + self.items.iter().map(Item::size).sum::<usize>()
     }
 
     /// The body of its message.
@@ -111,6 +129,10 @@ impl Piece {
             plain.push(item.is_forwarded.into());
             plain.extend(u16::try_from(item.copy.len()).ok()?.to_be_bytes());
             plain.extend(&item.copy);
+        }
+        if !self.lines.is_empty() {
+            plain.extend(self.number.to_be_bytes());
+            plain.extend(self.lines.as_bytes());
         }
         plain.resize(plain.len().next_multiple_of(PADDING), 0);
 
@@ -133,6 +155,9 @@ impl Piece {
             let length = u16::from_be_bytes(take(rest)?);
             items.push(Item { seq, time, is_forwarded, copy: rest.split_off(..usize::from(length))?.into() });
         }
-        Some(Self { room, items })
+
+        let number = take(rest).map_or(0, u64::from_be_bytes);
+        let lines = str::from_utf8(rest).ok()?.trim_end_matches('\0').into();
+        Some(Self { room, items, number, lines })
     }
 }

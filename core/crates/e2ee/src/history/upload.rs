@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::index::{BUCKET, Bucket, Indexed, Mark};
 use super::piece::{Item, Piece};
-use super::revoked_devices;
 use super::vault::{DELAY, ROOM_TIMEOUT, Role, Vault};
+use super::{Rooms, revoked_devices};
 use crate::api::{Call, Text, Write};
 use crate::context::Context;
 use crate::copies;
@@ -18,6 +18,7 @@ use crate::crypto::{Crypto, Key};
 use crate::envelope::PART_BYTES;
 use crate::failure::{Cause, Failure};
 use crate::json::Members as _;
+use crate::lists::id_of_line;
 
 /// This many pieces of a bucket that are less than half full are merged.
 const SMALL_PIECES_MAX: usize = 8;
@@ -50,6 +51,10 @@ pub(super) struct Upload {
     texts: BTreeMap<u64, Text>,
     missing: Vec<u64>,
     entries: BTreeMap<u64, LiveEntry>,
+    /// The encoded lists of the texts' audiences.
+    lines: Vec<String>,
+    /// The bucket's pieces when its texts were read.
+    present: Vec<Indexed>,
     /// The pieces that may be obsolete. Once it is writing, those that are.
     obsolete: Vec<Indexed>,
     pieces: Vec<Piece>,
@@ -69,7 +74,8 @@ impl Upload {
     }
 
     /// Finds the missing texts and the doubtful pieces, and so the entries that it needs.
-    fn compare(&mut self, cx: &Context<impl Crypto>, pieces: &[&Indexed]) {
+    fn compare(&mut self, cx: &Context<impl Crypto>) {
+        let pieces = &self.present;
         let is_covered = |mark| pieces.iter().flat_map(|it| &it.marks).any(|it| it.covers(mark));
         self.missing = self.texts.values().filter(|it| !is_covered(Mark::of(it))).map(|it| it.seq).collect();
 
@@ -79,16 +85,16 @@ impl Upload {
             !self.missing.is_empty() && pieces.iter().filter(|it| is_small(it)).count() >= SMALL_PIECES_MAX;
         for piece in pieces {
             if (merges && is_small(piece)) || !piece.marks.iter().all(|it| self.has_text(*it)) {
-                self.obsolete.push((*piece).clone());
+                self.obsolete.push(piece.clone());
             }
         }
 
         let doubted = self.obsolete.iter().flat_map(|it| &it.marks).map(|it| it.seq(&self.bucket));
         let needed = doubted.chain(self.missing.iter().copied());
-        self.stage = match needed.clone().min().zip(needed.max()) {
-            Some((from, to)) => Stage::Entries { from, to, deadline: cx.now + ROOM_TIMEOUT },
-            None => Stage::Writing,
-        };
+        match needed.clone().min().zip(needed.max()) {
+            Some((from, to)) => self.stage = Stage::Entries { from, to, deadline: cx.now + ROOM_TIMEOUT },
+            None => self.plan_lists(cx),
+        }
     }
 
     /// Decides what to publish and to erase, once it has all entries.
@@ -102,15 +108,39 @@ impl Upload {
             }
         }
 
+        let mut items = Vec::new();
         for text in self.texts.values().filter(|it| self.missing.contains(&it.seq)) {
             let Some(entry) = self.live_entry(Mark::of(text)) else { continue };
-            let Some(item) = Item::encrypt(&mut cx.crypto, &entry.key, text) else { continue };
-            match self.pieces.last_mut().filter(|it| it.size() + item.size() <= piece_bytes(cx)) {
-                Some(piece) => piece.items.push(item),
-                None => self.pieces.push(Piece { room: text.room.clone(), items: vec![item] }),
+            items.extend(Item::encrypt(&mut cx.crypto, &entry.key, text));
+        }
+        for item in items {
+            self.piece_with_space(cx, item.size()).items.push(item);
+        }
+        self.plan_lists(cx);
+    }
+
+    /// Ends the plan. A bucket has each list once, for as long as it has a text.
+    fn plan_lists(&mut self, cx: &Context<impl Crypto>) {
+        self.stage = Stage::Writing;
+        let mut kept = std::mem::take(&mut self.present);
+        kept.retain(|piece| self.obsolete.iter().all(|it| it.seq != piece.seq));
+        if self.pieces.is_empty() && kept.iter().all(|it| it.marks.is_empty()) {
+            return self.obsolete.append(&mut kept);
+        }
+
+        for line in std::mem::take(&mut self.lines) {
+            let id = id_of_line(&line);
+            if !kept.iter().any(|it| it.lists.contains(&id)) {
+                self.piece_with_space(cx, line.len()).lines.push_str(&line);
             }
         }
-        self.stage = Stage::Writing;
+    }
+
+    fn piece_with_space(&mut self, cx: &Context<impl Crypto>, bytes: usize) -> &mut Piece {
+        if self.pieces.last().is_none_or(|it| it.size() + bytes > piece_bytes(cx)) {
+            self.pieces.push(Piece::new(&self.bucket));
+        }
+        self.pieces.last_mut().expect("it has one now")
     }
 }
 
@@ -213,6 +243,8 @@ impl Vault {
             texts: BTreeMap::new(),
             missing: Vec::new(),
             entries: BTreeMap::new(),
+            lines: Vec::new(),
+            present: Vec::new(),
             obsolete: Vec::new(),
             pieces: Vec::new(),
         });
@@ -239,7 +271,13 @@ impl Vault {
         }
     }
 
-    pub(crate) fn on_texts(&mut self, cx: &mut Context<impl Crypto>, id: u64, texts: &[Text]) {
+    pub(crate) fn on_texts<C: Crypto>(
+        &mut self,
+        cx: &mut Context<C>,
+        rooms: &Rooms<C>,
+        id: u64,
+        texts: &[Text],
+    ) {
         let Some(upload) = self.pass.upload.as_mut().filter(|it| it.stage == Stage::Texts(id)) else {
             return;
         };
@@ -249,8 +287,10 @@ impl Vault {
                 .filter(|it| it.body.is_some())
                 .map(|it| (it.seq, Text { approved: cx.is_text_approved(&it.into()), ..it.clone() })),
         );
-        let pieces = Vec::from_iter(self.index.values().filter(|it| it.bucket == upload.bucket));
-        upload.compare(cx, &pieces);
+        upload.lines =
+            rooms.get(&upload.bucket.room).map(|it| it.lists().lines_of(texts)).unwrap_or_default();
+        upload.present = self.index.values().filter(|it| it.bucket == upload.bucket).cloned().collect();
+        upload.compare(cx);
 
         // These texts may be from after the removal of the linked device.
         if !upload.missing.is_empty() && !self.is_backup() {

@@ -148,7 +148,9 @@ impl<C: Crypto> Room<C> {
                 Err(Unreadable::Invalid)
             }
             (Some(Ok(signed)), _) if is_bound(&signed, entry) => {
-                Content::of(signed, self.audiences_of_received(&mut cx.crypto)).ok_or(Unreadable::Invalid)
+                let mut audiences = self.audiences_of_received(&mut cx.crypto);
+                audiences.extend(self.read_statement(&cx.crypto, &signed.sender, &entry["body"]));
+                Content::of(signed, audiences).ok_or(Unreadable::Invalid)
             }
             (Some(Err(Rejection::NotForUs)), _) if entry["author"] == *cx.keys.user => {
                 self.state.allowance = 0;

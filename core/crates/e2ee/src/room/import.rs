@@ -31,7 +31,8 @@ fn is_verified(text: &Text) -> bool {
 }
 
 impl<C: Crypto> Room<C> {
-    pub(crate) fn import(&mut self, cx: &mut Context<C>, texts: &[Text]) {
+    pub(crate) fn import(&mut self, cx: &mut Context<C>, texts: &[Text], lines: &str) {
+        self.import_lists(lines, texts.iter().map(|it| it.seq).max().unwrap_or(0));
         self.begin_import(cx, &Vec::from_iter(texts.iter().map(|it| it.seq)));
         self.import.texts.extend(texts.iter().map(|it| (it.seq, it.clone())));
     }

@@ -154,8 +154,10 @@ impl<C: Crypto> Room<C> {
 
         let key = item.key(basis);
         let binding = binding(item.kind(), parent, basis, &entry_key(&key));
+        // The server writes the body of such an edit.
+        let removes_file = item.options.removed_file.is_some();
         let destination = item.destination.clone();
-        let recipients = self.recipients(&mut cx.crypto);
+        let recipients = self.recipients(cx);
         if !self.is_destination(cx, &destination, &recipients) {
             return self.finish_draft(cx, Err(Cause::RoomUnproven.into()));
         }
@@ -166,7 +168,12 @@ impl<C: Crypto> Room<C> {
             return self.miss_commit(cx, None);
         };
         self.state.allowance -= 1;
-        let body = json!({"basis": basis.to_string(), "mls": BASE64.encode(&message)});
+
+        let mut body = json!({"basis": basis.to_string(), "mls": BASE64.encode(&message)});
+        if !removes_file {
+            self.add_statement(cx, &recipients, &mut body);
+        }
+
         let mut call =
             json!({"room": self.name, "epoch": epoch, "idempotency_key": key, "basis": basis, "body": body});
         if is_edit || parent > 0 {
@@ -230,6 +237,8 @@ impl<C: Crypto> Room<C> {
         if item.call.is_some() {
             self.end_write(cx);
         }
+        self.note_stated(&entry["body"]);
+
         let position = position_of(entry, &item.recipients);
         self.remember_key(cx, &item, &position);
         cx.done_once(item.id, Ok(position));

@@ -50,6 +50,15 @@ test("devices of both releases share a room, and link and revoke each other", as
   assert.deepEqual(ignored, []);
 });
 
+test("a released device reads a message that states whom it has left out", async (t) => {
+  const { current, old } = await mixedRoom(t);
+  const [room, invitee] = names("invited", "cy");
+  await current.createRoom(room, { members: [old.user, invitee] });
+
+  assert.deepEqual((await current.publish(room, "welcome")).left_out, [invitee]);
+  assert.deepEqual(await bodies(old, room), ["welcome"]);
+});
+
 test("a released device reads the removal of a file as an edit", async (t) => {
   const { room, current, old } = await mixedRoom(t);
   const file = await current.upload(room, new Blob(["plan"]));

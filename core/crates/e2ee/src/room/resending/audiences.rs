@@ -3,31 +3,24 @@
 //! Invariant: a text names its audiences by the digests of their members, and this device computes each digest that it
 //! relies on. So no restore, import or reply of the server changes whom a text was for.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::answers::AUDIENCE_ID_BYTES;
-use crate::api::{Text, Write};
+use crate::api::Text;
 use crate::context::Context;
 use crate::crypto::Crypto;
-use crate::envelope::{digest, hex};
+use crate::envelope::hex;
 use crate::identity::Credential;
+use crate::lists::Lists;
 use crate::room::Room;
-use crate::spans::Spans;
-use crate::storage::{Records, Stored, Table};
+use crate::storage::Records;
 use crate::trust::Trust;
 
-/// An audience that is in use is written again once in this many entries.
-const LEASE: u64 = 1_000;
-
-#[derive(Clone, Serialize, Deserialize)]
-struct Audience {
-    /// Indices of [`Audiences::names`].
-    members: Spans,
-    /// No text after this sequence names it.
-    until: u64,
-}
+/// In place of a left-out member's identity key: any reader supplies the identity that it has approved.
+const ANY_IDENTITY: &str = "";
+/// In place of a left-out member's identity key: only the author's devices supply the identity that they have approved.
+const AUTHOR_DECIDES: &str = "author";
 
 /// A group's audience, which need not be computed for each text.
 struct GroupAudience {
@@ -37,63 +30,31 @@ struct GroupAudience {
 }
 
 pub(super) struct Audiences {
-    /// An identity key, a space and its user. The key is empty for a user who was left out.
-    names: Stored<Vec<String>>,
-    by_id: Table<Audience>,
+    /// A member's name is an identity key, a space and its user.
+    pub(super) lists: Lists,
+    /// The ids of the lists that this device's statements have given to the present group.
+    pub(super) stated: BTreeSet<String>,
     of_group: Option<GroupAudience>,
     /// The members that the latest comparison has listed.
     listed: Vec<String>,
 }
 
-fn id_of(names: &BTreeSet<String>) -> String {
-    let digests = Vec::from_iter(names.iter().flat_map(|it| digest(it.as_bytes())));
-    hex(&digest(&digests)[..AUDIENCE_ID_BYTES])
-}
-
-fn left_out_name(user: &str) -> String {
-    format!(" {user}")
+/// Other readers must not supply an identity that this device would refuse.
+fn left_out_name(cx: &Context<impl Crypto>, user: &str) -> String {
+    let known = cx.identities(Some(user));
+    let key = match known.iter().find(|it| cx.is_approved(user, &it.identity)) {
+        _ if cx.options.approval => AUTHOR_DECIDES,
+        Some(approved) => &approved.identity,
+        None if known.is_empty() => ANY_IDENTITY,
+        None => AUTHOR_DECIDES,
+    };
+    format!("{key} {user}")
 }
 
 impl Audiences {
     pub(super) fn load(records: &mut Records, prefix: &str) -> Self {
-        let names = Stored::<Vec<String>>::load(records, format!("{prefix}names"));
-        let mut by_id = Table::load(records, format!("{prefix}audience/"));
-        // After damage to the names, the indices would come to mean other users.
-        by_id.remove_all(&|_| names.is_empty());
-        Self { names, by_id, of_group: None, listed: Vec::new() }
-    }
-
-    pub(super) fn save(&mut self, writes: &mut Vec<Write>) {
-        self.names.save(writes);
-        self.by_id.save(writes);
-    }
-
-    pub(super) fn expire(&mut self, first: u64) {
-        self.by_id.remove_all(&|it| it.until < first);
-    }
-
-    /// Returns the id of the audience with these names.
-    fn record(&mut self, names: &BTreeSet<String>, seq: u64) -> String {
-        let id = id_of(names);
-        if self.is_leased(&id, seq) {
-            return id;
-        }
-
-        let mut indices = BTreeMap::new();
-        indices.extend(self.names.iter().cloned().zip(0..));
-        let mut members = Spans::default();
-        for name in names {
-            members.add(indices.get(name).copied().unwrap_or_else(|| {
-                self.names.push(name.clone());
-                self.names.len() as u64 - 1
-            }));
-        }
-        self.by_id.insert(id.clone(), Audience { members, until: seq.saturating_add(LEASE) });
-        id
-    }
-
-    fn is_leased(&self, id: &str, seq: u64) -> bool {
-        self.by_id.get(id).is_some_and(|it| seq <= it.until)
+        let lists = Lists::load(records, format!("{prefix}audience/"));
+        Self { lists, stated: BTreeSet::new(), of_group: None, listed: Vec::new() }
     }
 
     /// Keeps the texts that were meant for the owner of an approved credential.
@@ -105,29 +66,16 @@ impl Audiences {
     ) {
         let identity = hex(asker.identity);
         let is_confirmed = cx.trust(asker.user, &identity) == Some(Trust::Confirmed);
-        let mut as_reader = Spans::default();
-        let mut as_left_out = Spans::default();
-        for (name, index) in self.names.iter().zip(0..) {
-            match name.split_once(' ').filter(|(_, user)| *user == asker.user) {
-                Some(("", _)) => as_left_out.add(index),
-                Some((key, _)) if key == identity || is_confirmed => as_reader.add(index),
-                _ => {}
-            }
-        }
 
-        let left_out_alone = id_of(&BTreeSet::from([left_out_name(asker.user)]));
         texts.retain(|text| {
-            // These two need no record, which a device may lack for a copied text.
-            let is_by_asker = text.author == asker.user && text.identity.as_ref() == Some(&identity);
-            if is_by_asker || (text.audiences.contains(&left_out_alone) && is_own(cx, text)) {
-                return true;
-            }
-
-            let has = |indices: &Spans| {
-                let mut audiences = text.audiences.iter().filter_map(|id| self.by_id.get(id));
-                audiences.any(|it| indices.numbers().any(|index| it.members.contains(index)))
+            let is_asker = |name: &str| match name.split_once(' ').filter(|(_, user)| *user == asker.user) {
+                Some((ANY_IDENTITY, _)) => true,
+                Some((AUTHOR_DECIDES, _)) => is_own(cx, text),
+                Some((key, _)) => key == identity || is_confirmed,
+                None => false,
             };
-            has(&as_reader) || (has(&as_left_out) && is_own(cx, text))
+            let is_by_asker = text.author == asker.user && text.identity.as_ref() == Some(&identity);
+            is_by_asker || self.lists.has_member(&text.audiences, &is_asker)
         });
     }
 }
@@ -138,14 +86,25 @@ pub(super) fn is_own(cx: &Context<impl Crypto>, text: &Text) -> bool {
 }
 
 impl<C: Crypto> Room<C> {
+    pub(crate) fn lists(&self) -> &Lists {
+        &self.resending.audiences.lists
+    }
+
+    /// Takes the lists of an archive or a vault, whose texts end at this sequence.
+    pub(crate) fn import_lists(&mut self, lines: &str, last: u64) {
+        self.resending.audiences.lists.import(lines, last.max(self.state.seq));
+    }
+
     fn group_audience(&mut self, crypto: &mut C) -> &GroupAudience {
         let seq = self.state.seq;
         let audiences = &mut self.resending.audiences;
         let known = audiences
             .of_group
             .take()
-            .filter(|it| it.check == self.state.check && audiences.is_leased(&it.id, seq));
+            .filter(|it| it.check == self.state.check && audiences.lists.is_leased(&it.id, seq));
         let audience = known.unwrap_or_else(|| {
+            self.resending.audiences.stated.clear();
+
             let mut names = BTreeSet::new();
             let mut users = BTreeSet::new();
             for credential in self.leaves(crypto).iter().filter_map(Credential::of_leaf) {
@@ -154,7 +113,7 @@ impl<C: Crypto> Room<C> {
             }
             GroupAudience {
                 check: self.state.check.clone(),
-                id: self.resending.audiences.record(&names, seq),
+                id: self.resending.audiences.lists.record(&names, seq),
                 users,
             }
         });
@@ -178,34 +137,32 @@ impl<C: Crypto> Room<C> {
     }
 
     /// Whom a draft is for that the group has just encrypted.
-    pub(in crate::room) fn recipients(&mut self, crypto: &mut C) -> Recipients {
+    pub(in crate::room) fn recipients(&mut self, cx: &mut Context<C>) -> Recipients {
         let listed = std::mem::take(&mut self.resending.audiences.listed);
-        let group = self.group_audience(crypto);
+        let group = self.group_audience(&mut cx.crypto);
         let left_out = Vec::from_iter(listed.iter().filter(|it| !group.users.contains(*it)).cloned());
         let mut audiences = vec![group.id.clone()];
         self.resending.audiences.listed = listed;
 
         if !left_out.is_empty() {
             let mut names = BTreeSet::new();
-            names.extend(left_out.iter().map(|user| left_out_name(user)));
-            audiences.push(self.resending.audiences.record(&names, self.state.seq));
+            names.extend(left_out.iter().map(|user| left_out_name(cx, user)));
+            audiences.push(self.resending.audiences.lists.record(&names, self.state.seq));
         }
         Recipients { audiences, left_out }
     }
 
     /// Keeps the records that a text names until it expires.
     pub(in crate::room) fn keep_audiences(&mut self, text: &Text) {
-        let by_id = &mut self.resending.audiences.by_id;
         for id in &text.audiences {
-            if let Some(audience) = by_id.get(id).filter(|it| it.until < text.seq).cloned() {
-                by_id.insert(id.clone(), Audience { until: text.seq.saturating_add(LEASE), ..audience });
-            }
+            self.resending.audiences.lists.extend_lease(id, text.seq);
         }
     }
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(in crate::room) struct Recipients {
+    /// The id of the group, and then that of the members who are left out, if there are any.
     pub(in crate::room) audiences: Vec<String>,
     /// The members who had no device in the group.
     pub(in crate::room) left_out: Vec<String>,

@@ -6,6 +6,7 @@ mod asking;
 mod audiences;
 mod receiving;
 mod retention;
+mod statements;
 mod supplying;
 
 use data_encoding::BASE64;
@@ -109,7 +110,7 @@ impl Resending {
     }
 
     pub(super) fn save(&mut self, writes: &mut Vec<Write>) {
-        self.audiences.save(writes);
+        self.audiences.lists.save(writes);
         self.asking.save(writes);
         self.arrivals.save(writes);
         self.supplying.save(writes);
@@ -117,7 +118,7 @@ impl Resending {
 
     pub(super) fn expire(&mut self, first: u64) {
         let expired = Spans::between(0, first - 1);
-        self.audiences.expire(first);
+        self.audiences.lists.expire(first);
         self.asking.forget(&expired);
         self.supplying.forget(&expired);
         if let Some(job) = &mut self.job {
@@ -126,6 +127,8 @@ impl Resending {
     }
 
     pub(super) fn on_erasure(&mut self, seq: u64) {
+        // The message may have had lists that some readers have not read.
+        self.audiences.stated.clear();
         self.asking.forget(&Spans::between(seq, seq));
         if let Some(job) = &mut self.job {
             job.excerpt.erased.add(seq);
@@ -235,9 +238,8 @@ impl<C: Crypto> Room<C> {
             (Task::Ask(name), Ok(_)) => self.on_asked(name),
             (Task::Answer(supply), Ok(_)) => self.on_supplied(cx, supply),
             (_, Ok(page)) => self.resending.job = self.on_excerpt_page(cx, job, page.list("messages")),
-            // The server's limit was lowered after the message was sent.
             (Task::Answer(supply), Err(error)) if error.name == "body_too_large" => {
-                self.on_supplied(cx, supply);
+                self.on_answer_too_large(cx, supply);
             }
             (_, Err(error)) if is_outdated(&error) => self.start_over(cx),
             (Task::Ask(_), Err(_)) => self.resending.asking.pause_until(cx.now + HOUR),

@@ -20,6 +20,8 @@ use crate::spans::Spans;
 
 /// With this many arrivals, it keeps no more that would have to wait.
 const WAITING_MAX: usize = 256;
+/// A text's group, and the members whom it has left out.
+const AUDIENCES_MAX: usize = 2;
 
 /// An answer whose signature is verified, and whose texts are not stored yet.
 #[derive(Serialize, Deserialize)]
@@ -55,7 +57,7 @@ impl Arrival {
         text.identity = self.is_by_author.then(|| hex(signer.identity));
         text.approved = text.identity.as_ref().is_some_and(|it| cx.is_approved(signer.user, it));
         text.forwarded_by = (!self.is_by_author).then(|| signer.user.into());
-        text.audiences.truncate(1);
+        text.audiences.truncate(AUDIENCES_MAX);
         Some(text)
     }
 }
@@ -165,10 +167,14 @@ impl<C: Crypto> Room<C> {
         }
     }
 
-    fn open_arrival(&self, cx: &Context<C>, arrival: &Arrival, excerpt: &Excerpt) -> Option<Vec<Text>> {
+    fn open_arrival(&mut self, cx: &Context<C>, arrival: &Arrival, excerpt: &Excerpt) -> Option<Vec<Text>> {
         let seed = &self.resending.asking.find(&arrival.key)?.seed;
         let encrypted = BASE64.decode(arrival.copies.as_bytes()).ok()?;
         let copies = decrypt_copies(&cx.crypto, seed, &arrival.signer, &encrypted)?;
+        if let Some(lines) = copies.get(arrival.seqs.numbers().count()).and_then(|it| str::from_utf8(it).ok())
+        {
+            self.resending.audiences.lists.import_bounded(lines, self.state.seq);
+        }
 
         let texts = arrival.seqs.numbers().zip(copies).filter_map(|(seq, copy)| {
             let entry = excerpt.entry(seq)?;

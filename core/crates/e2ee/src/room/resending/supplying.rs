@@ -18,6 +18,7 @@ use crate::crypto::{Crypto, Key};
 use crate::envelope::{PART_BYTES, digest, hex};
 use crate::identity::Credential;
 use crate::json::Members as _;
+use crate::lists::{LINE_MAX, join_fitting};
 use crate::room::Room;
 use crate::spans::{Span, Spans};
 use crate::storage::{Records, Table};
@@ -32,6 +33,8 @@ const ANSWERS_MAX: u32 = 200;
 const SMALL_ASK: usize = 8;
 /// The time between the turns of two roles. It is longer than the pause between a device's answers.
 const TURN: u64 = 2 * SECOND;
+/// An upper bound of an answer's bytes besides its copies.
+const ANSWER_OVERHEAD: usize = 640;
 const SPREAD_PER_READER: u64 = SECOND / 4;
 
 /// The capacity in which a device answers. The earlier roles preserve the author's identity, so they go first unless the request is frugal.
@@ -122,6 +125,8 @@ pub(super) struct Supplying {
     resume_at: u64,
     /// It has texts to supply, and waits for a comparison of the group with the members' devices.
     needs_comparison: bool,
+    /// The server has refused an answer as too large.
+    omits_lists: bool,
 }
 
 impl Supplying {
@@ -132,6 +137,7 @@ impl Supplying {
             turns: BTreeMap::new(),
             resume_at: 0,
             needs_comparison: false,
+            omits_lists: false,
         }
     }
 
@@ -335,10 +341,9 @@ impl<C: Crypto> Room<C> {
         if role != Role::Sibling {
             self.resending.audiences.retain_entitled(cx, asker, &mut texts);
             for text in &mut texts {
-                // Whom this device trusts, and whom it has left out, is not the asker's concern.
+                // Whom this device trusts is not the asker's concern.
                 text.identity = None;
                 text.approved = false;
-                text.audiences.truncate(1);
             }
         }
 
@@ -401,16 +406,13 @@ impl<C: Crypto> Room<C> {
         let mut count = count_fitting(copies.iter().map(|it| size_of::<u16>() + it.len()));
         while count > 0 {
             supply.keep_newest(count);
-            let newest = &copies[copies.len() - count..];
-            let Some(copies) = encrypt_copies(&mut cx.crypto, &key, &cx.keys.credential, newest) else {
-                break;
-            };
-
-            let mut seqs = Spans::default();
-            supply.texts.iter().for_each(|it| seqs.add(it.seq));
-            let data = self
-                .sign(cx, &Answer { key, is_by_author: supply.role == Role::Author, seqs, copies }.encode());
+            let mut newest = copies[copies.len() - count..].to_vec();
+            let Some(mut data) = self.encode_answer(cx, key, &supply, &newest) else { break };
             if count == 1 || data.len() <= bytes_max {
+                if let Some(lines) = self.lists_for_answer(&supply, &newest, bytes_max) {
+                    newest.push(lines.into());
+                    data = self.encode_answer(cx, key, &supply, &newest).unwrap_or(data);
+                }
                 self.send_unfenced(cx, &data);
                 return Some(Job::new(Task::Answer(supply), excerpt.span));
             }
@@ -419,6 +421,39 @@ impl<C: Crypto> Room<C> {
 
         self.resending.supplying.settle(&supply);
         None
+    }
+
+    fn encode_answer(
+        &self,
+        cx: &mut Context<C>,
+        key: Key,
+        supply: &Supply,
+        copies: &[Vec<u8>],
+    ) -> Option<Vec<u8>> {
+        let copies = encrypt_copies(&mut cx.crypto, &key, &cx.keys.credential, copies)?;
+        let mut seqs = Spans::default();
+        supply.texts.iter().for_each(|it| seqs.add(it.seq));
+        Some(self.sign(cx, &Answer { key, is_by_author: supply.role == Role::Author, seqs, copies }.encode()))
+    }
+
+    /// Lists take only the space that the copies leave, so they cost no entry. A forwarded text needs none.
+    fn lists_for_answer(&self, supply: &Supply, copies: &[Vec<u8>], bytes_max: usize) -> Option<String> {
+        if supply.role == Role::Forwarder || self.resending.supplying.omits_lists {
+            return None;
+        }
+
+        let used = size_of::<u16>() + copies.iter().map(|it| size_of::<u16>() + it.len()).sum::<usize>();
+        // Like its first text, an answer's first list may exceed the preferred size.
+        let preferred = bytes_max.saturating_sub(ANSWER_OVERHEAD + used).max(LINE_MAX);
+        let space = COPIES_MAX.checked_sub(used)?.min(preferred);
+        Some(join_fitting(&self.lists().lines_of(&supply.texts), space))
+    }
+
+    /// If it is too large without lists too, the server's limit was lowered after the message was sent.
+    pub(super) fn on_answer_too_large(&mut self, cx: &Context<C>, supply: &Supply) {
+        if std::mem::replace(&mut self.resending.supplying.omits_lists, true) {
+            self.on_supplied(cx, supply);
+        }
     }
 
     pub(super) fn on_supplied(&mut self, cx: &Context<C>, supply: &Supply) {
