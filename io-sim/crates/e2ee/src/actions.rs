@@ -84,7 +84,7 @@ impl<S: Suite> Scenario<S> {
     pub(crate) fn send(&mut self, at: usize, parent: u64, is_edit: bool) {
         self.ledger.note_sender(&self.hosts[at]);
         let draft = self.ledger.draft(
-            &self.hosts[at].user,
+            &self.hosts[at],
             Draft { room: self.backend.room.clone(), parent, is_edit, ..Draft::default() },
         );
         self.ledger.note_parent(&self.hosts[at], &draft);

@@ -11,6 +11,7 @@ mod backend;
 #[doc(hidden)]
 pub mod bed;
 mod checkers;
+mod departure;
 mod history;
 mod host;
 mod hostile;

@@ -12,6 +12,7 @@ use tigerchat_e2ee_core::{Cause, Command, Event, Failure, Options, Output, Write
 
 use crate::backend::{Backend, Log, Written};
 use crate::checkers::{Exclusion, Ledger, Verdict, custody, delivery, integrity};
+use crate::departure::INVITEE;
 use crate::history::Succession;
 use crate::host::Host;
 use crate::impostor::Impostor;
@@ -51,6 +52,10 @@ enum Phase {
     /// All devices read to the head, and get what they have missed.
     Reading,
     Audit,
+    /// All devices but one are lost, and new devices register.
+    Departure,
+    /// The new devices get what the survivor can supply.
+    Supplying,
 }
 
 pub struct Scenario<S: Suite> {
@@ -70,6 +75,7 @@ pub struct Scenario<S: Suite> {
     pub(crate) is_hostile: bool,
     pub(crate) impostor: Option<Impostor>,
     pub(crate) has_older_stores: bool,
+    has_departure: bool,
     pub(crate) now: u64,
     /// How far the devices' clocks have jumped.
     pub(crate) leap: u64,
@@ -93,6 +99,10 @@ impl<S: Suite> fmt::Debug for Scenario<S> {
 impl<S: Suite> Scenario<S> {
     /// Its names have the seed, so several can share a cluster.
     pub fn new(suite: S, seed: u64) -> Self {
+        Self::create(suite, seed, false)
+    }
+
+    pub(crate) fn create(suite: S, seed: u64, has_departure: bool) -> Self {
         let users = USERS.map(|it| format!("{it}{seed}"));
         let mut it = Self {
             suite,
@@ -108,6 +118,7 @@ impl<S: Suite> Scenario<S> {
             recovery_keys: BTreeMap::new(),
             is_hostile: seed % 2 == 1,
             has_older_stores: seed % 4 >= 2,
+            has_departure,
             impostor: None,
             now: 0,
             leap: 0,
@@ -134,8 +145,10 @@ impl<S: Suite> Scenario<S> {
 
     fn create_room(&mut self) {
         let retain_bytes = if self.ledger.has_retention { 3 * S::PART_BYTES / 2 } else { 0 };
+        let mut members = self.users.to_vec();
+        members.extend(self.has_departure.then(|| INVITEE.into()));
         self.backend
-            .create_room(json!({"encrypted": true, "members": self.users, "retain_bytes": retain_bytes}));
+            .create_room(json!({"encrypted": true, "members": members, "retain_bytes": retain_bytes}));
     }
 
     #[must_use]
@@ -161,7 +174,7 @@ impl<S: Suite> Scenario<S> {
             }
         }
         if self.phase != Phase::Actions {
-            return self.advance();
+            return self.advance(network);
         } else if self.actions_left == 0 {
             (self.phase, self.due) = (Phase::Healing, now + CALM_PHASE_MS);
             self.backend.write(None, "room_update", json!({"retain_bytes": 0}));
@@ -191,7 +204,7 @@ impl<S: Suite> Scenario<S> {
     }
 
     /// Begins the next phase once all is done.
-    fn advance(&mut self) -> Verdict<bool> {
+    fn advance(&mut self, network: &mut dyn Network) -> Verdict<bool> {
         if self.pace.has_faults() {
             self.due = self.now + CALM_PHASE_MS;
         }
@@ -208,16 +221,24 @@ impl<S: Suite> Scenario<S> {
             })
             .and(Ok(false));
         }
-        if self.phase == Phase::Reading && self.now < self.due && self.poll_answers() {
+        if matches!(self.phase, Phase::Reading | Phase::Supplying)
+            && self.now < self.due
+            && self.poll_answers()
+        {
             return Ok(false);
         }
 
-        let live = Vec::from_iter((0..self.hosts.len()).filter(|at| self.hosts[*at].is_live()));
         self.due = self.now + CALM_PHASE_MS;
         if self.phase == Phase::Reading && !self.advance_succession()? {
             return Ok(false);
         }
 
+        self.end_phase(network)
+    }
+
+    /// Returns whether it was the last phase.
+    fn end_phase(&mut self, network: &mut dyn Network) -> Verdict<bool> {
+        let live = Vec::from_iter((0..self.hosts.len()).filter(|at| self.hosts[*at].is_live()));
         self.phase = match self.phase {
             Phase::Creation | Phase::Actions => {
                 self.due = self.now;
@@ -247,17 +268,34 @@ impl<S: Suite> Scenario<S> {
                     "deliveries that were required",
                     self.ledger.finish(&self.suite, &self.hosts, &self.members, logs)?,
                 );
+                if !self.has_departure {
+                    return Ok(true);
+                }
+                self.depart(network);
+                Phase::Departure
+            }
+            Phase::Departure => {
+                live.into_iter().for_each(|at| self.send(at, 0, false));
+                Phase::Supplying
+            }
+            Phase::Supplying => {
+                let held = self.ledger.check_departure(&self.audit())?;
+                self.counts.insert("texts that an invitee has got", held);
                 return Ok(true);
             }
         };
         Ok(false)
     }
 
+    fn audit(&self) -> delivery::Audit<'_, S::Crypto> {
+        let current = &self.backend.log;
+        let seen = if self.phase > Phase::Audit { &self.earlier_log } else { current };
+        delivery::Audit { hosts: &self.hosts, members: &self.members, seen, current }
+    }
+
     /// Returns whether a text is still owed. Copies are asked for last, so that this masks no missing ask.
     fn poll_answers(&mut self) -> bool {
-        let log = &self.backend.log;
-        let audit = delivery::Audit { hosts: &self.hosts, members: &self.members, seen: log, current: log };
-        let owed = self.ledger.owed(&audit);
+        let owed = self.ledger.owed(&self.audit());
 
         if owed.iter().all(|it| it.needs_copy)
             && let Some(next) = owed.iter().find(|it| !self.ledger.asked_again.contains(it))
@@ -362,7 +400,8 @@ impl<S: Suite> Scenario<S> {
             (Some(logout), Err(error)) if error.is(Cause::HistoryUnsaved) => self.force_logout(at, logout),
             (Some(Command::Describe | Command::Ready), Ok(description)) => {
                 delivery::check_ready(host)?;
-                (host.is_ready, host.reads_from) = (self.phase <= Phase::Healing, next);
+                host.is_ready = self.phase <= Phase::Healing || self.phase == Phase::Departure;
+                host.reads_from = next;
                 self.recovery_keys.insert(
                     host.user.clone(),
                     description["recovery_key"].as_str().expect("it has one").into(),

@@ -109,14 +109,14 @@ impl Network for Wires {
     }
 }
 
-/// Runs one scenario, and returns its counts and those of its exceptions. Every third seed has a restore. A trace prints
-/// each command with its reply.
+/// Runs one scenario, and returns its counts and those of its exceptions. Every third seed has a restore, and three of
+/// seven end with a departure. A trace prints each command with its reply.
 pub fn run_seed(
     suite: impl Suite,
     seed: u64,
     is_traced: bool,
 ) -> Result<BTreeMap<&'static str, u64>, Violation> {
-    let mut scenario = Scenario::new(suite, seed);
+    let mut scenario = Scenario::create(suite, seed, seed % 7 < 3);
     let mut wires = Wires {
         server: Server::default(),
         connections: BTreeMap::new(),

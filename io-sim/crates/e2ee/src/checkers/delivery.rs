@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use tigerchat_e2ee_core::crypto::Crypto;
 use tigerchat_e2ee_core::{Cause, Draft, Failure, Text};
 
-use super::entitlement::was_member;
+use super::entitlement::{self, was_member};
 use super::{Drafted, Ledger, Verdict, number_of, number_of_draft, require};
 use crate::absences::Point;
 use crate::backend::Log;
+use crate::departure::INVITEE;
 use crate::host::{Host, Source};
 
 const NAME: &str = "encrypted-delivery";
@@ -28,11 +29,28 @@ impl Kept<'_> {
         host.store.texts.get(&self.point.seq).is_some_and(|it| it.body == self.drafted.draft.body)
     }
 
+    /// An older store that finds its draft in the log reports nobody as left out, not even the invitee.
+    fn has_left_out(&self, user: &str) -> bool {
+        user == INVITEE || self.drafted.left_out.iter().any(|it| it == user)
+    }
+
+    /// An older store may find its draft in the log of a group that it has never been in.
+    fn is_draft_of_older_store(&self, host: &Host<impl Crypto>) -> bool {
+        let lacks_audience = host.store.texts.get(&self.point.seq).is_some_and(|it| it.audiences.is_empty());
+        lacks_audience
+            && host.was_restored
+            && self.drafted.was_interrupted
+            && host.user == self.drafted.author
+    }
+
     /// Another user's device knows whom the message was for if it has sent or decrypted the message itself.
     fn can_supply(&self, supplier: &Host<impl Crypto>, user: &str) -> bool {
         let knows = match supplier.store.sources.get(self.time) {
             Some(Source::Sent) => true,
-            Some(Source::Decrypted) => !self.drafted.left_out.iter().any(|it| it == user),
+            Some(Source::Decrypted) if self.has_left_out(user) => {
+                !self.drafted.needs_approval && supplier.user != self.drafted.author
+            }
+            Some(Source::Decrypted) => !self.is_draft_of_older_store(supplier),
             Some(Source::Copied) | None => false,
         };
         supplier.is_live() && self.is_held_by(supplier) && (knows || supplier.user == user)
@@ -44,14 +62,11 @@ impl Kept<'_> {
             return false;
         }
 
-        let store = &supplier.store;
-        let text = &store.texts[&self.point.seq];
-        let is_direct = |it: &&Text| store.sources.get(&it.time).is_some_and(|it| *it != Source::Copied);
-        let knows_group = |id| store.texts.values().filter(is_direct).any(|it| it.audiences.contains(id));
-        let knows = if self.drafted.left_out.iter().any(|it| it == user) {
-            self.drafted.left_out.len() == 1 && supplier.user == text.author && text.audiences.len() > 1
+        let text = &supplier.store.texts[&self.point.seq];
+        let knows = if self.has_left_out(user) {
+            text.audiences.len() > 1 && (supplier.user == text.author || !self.drafted.needs_approval)
         } else {
-            text.author == user || text.audiences.first().is_some_and(knows_group)
+            text.author == user || !text.audiences.is_empty()
         };
         knows && text.forwarded_by.is_none()
     }
@@ -183,16 +198,59 @@ impl Ledger {
                 })?;
             }
 
-            if message.is_held_by(host) {
-                required += 1;
-            } else if audit.is_entitled(user, &message) {
-                let supplier = audit.supplier(user, &message).map(|it| format!("{} of {}", it.id, it.user));
-                require(NAME, supplier.is_none(), || format!("{}, which {supplier:?} can supply", state()))?;
-                let is_held = audit.hosts.iter().any(|it| it.is_live() && message.is_held_by(it));
-                self.excuses(is_held.then_some("device-lacks-record-of-audience"));
-            }
+            self.check_supplied(host, audit, &message)?;
+            required += u64::from(message.is_held_by(host));
         }
         Ok(required)
+    }
+
+    fn check_supplied<C: Crypto>(&self, host: &Host<C>, audit: &Audit<'_, C>, message: &Kept<'_>) -> Verdict {
+        let Host { id, user, store, .. } = host;
+        if message.is_held_by(host) || !audit.is_entitled(user, message) {
+            return Ok(());
+        }
+
+        let Kept { number, point, drafted, .. } = message;
+        let supplier = audit.supplier(user, message);
+        require(NAME, supplier.is_none(), || {
+            let text = store.texts.get(&point.seq);
+            let supplier =
+                supplier.map(|it| format!("{} of {} with {:?}", it.id, it.user, it.store.texts[&point.seq]));
+            format!(
+                "the device {id} of {user} has {text:?} for draft {number} at {point:?}, which {supplier:?} can supply"
+            )
+        })?;
+
+        let exception = if message.has_left_out(user) && drafted.needs_approval {
+            "device-leaves-approval-to-author"
+        } else {
+            "device-lacks-record-of-audience"
+        };
+        self.excuses(
+            audit.hosts.iter().any(|it| it.is_live() && message.is_held_by(it)).then_some(exception),
+        );
+        Ok(())
+    }
+
+    /// Returns the number of texts that the invitee has got by asking.
+    pub(crate) fn check_departure(&self, audit: &Audit<'_, impl Crypto>) -> Verdict<u64> {
+        let live = || audit.hosts.iter().filter(|it| it.is_live());
+        for host in live() {
+            entitlement::check(host, audit.seen)?;
+            self.kept(audit.current).try_for_each(|it| self.check_supplied(host, audit, &it))?;
+        }
+
+        let invitee = live().find(|it| it.user == INVITEE).expect("its device is ready");
+        let is_copied = |it: &Kept<'_>| invitee.store.sources.get(it.time) == Some(&Source::Copied);
+        let mut count = 0;
+        for Kept { number, drafted, .. } in self.kept(audit.current).filter(is_copied) {
+            let is_allowed = !drafted.needs_approval || live().any(|it| it.user == drafted.author);
+            require("encrypted-exclusion", is_allowed, || {
+                format!("the invitee has draft {number} without its author's approval")
+            })?;
+            count += 1;
+        }
+        Ok(count)
     }
 
     /// Whether a fork has undone the erasure of a text.

@@ -62,6 +62,8 @@ pub(crate) struct Drafted {
     position: Option<Position>,
     /// The members who had no device in the group.
     left_out: Vec<String>,
+    /// Its sender's application approves each reader, so no other user supplies those members.
+    needs_approval: bool,
     /// It was in an outbox at a fork, or in that of a store that was restored.
     was_interrupted: bool,
 }
@@ -99,10 +101,11 @@ fn number_of_draft(draft: &Draft) -> usize {
 }
 
 impl Ledger {
-    pub(crate) fn draft(&mut self, author: &str, draft: Draft) -> Draft {
+    pub(crate) fn draft(&mut self, sender: &Host<impl Crypto>, draft: Draft) -> Draft {
         let draft = Draft { body: Some(format!("{MARK}{}\"", self.drafts.len())), ..draft };
         self.drafts.push(Drafted {
-            author: author.into(),
+            author: sender.user.clone(),
+            needs_approval: sender.options.approval,
             draft: draft.clone(),
             parent_time: None,
             position: None,
