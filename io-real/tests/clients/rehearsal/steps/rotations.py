@@ -2,6 +2,7 @@
 
 import socket
 import ssl
+import subprocess
 from pathlib import Path
 from random import Random
 
@@ -14,7 +15,7 @@ from rehearsal.stage import Stage
 from rehearsal.stage.backend import Backend
 from rehearsal.stage.proxy import HOST
 from rehearsal.steps.nodes import TIMEOUT, reload, stopped, verify_audit_logs
-from servers import PATIENCE, wait_until
+from servers import BINARY, PATIENCE, wait_until
 
 
 def rotate_keys(stage: Stage, record: Record, random: Random) -> None:
@@ -57,7 +58,9 @@ def rotate_encryption_keys(site: Fragile, name: str, random: Random) -> None:
         offline = random.choice(site.files(name))
         for path in site.files(name):
             flags = [] if path == offline else ["--begin"]
-            tigerchat("key", "rotate", path, "--key", master, *flags)
+            command = [BINARY, "key", "rotate", path, "--key", master, *flags]
+            done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=PATIENCE)
+            assert done.returncode == 0, done.stderr
 
 
 def add_token_key(stage: Stage, tenant: str) -> None:
@@ -75,7 +78,7 @@ def remove_old_token_key(stage: Stage, tenant: str, old_issuer: Backend) -> None
     """docs/operating/tenants.md. As after a leak, the key's tokens have not expired, so their users must reconnect."""
     old_issuer.call(tenant, "whoami")
     edit(stage.site, "operator", lambda text: without(text, f"tenants.{tenant}.keys.main"))
-    stage.site.ctl("tenant", "update", tenant, TIMEOUT)
+    stage.site.ctl("tenant", "update", tenant, "--yes", TIMEOUT)
 
     # An issuer uses the edges in turn.
     for _ in old_issuer.nodes:
