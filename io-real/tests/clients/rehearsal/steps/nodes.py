@@ -16,7 +16,7 @@ TIMEOUT = "--timeout=100s"
 def drain(stage: Stage, record: Record, random: Random) -> None:
     site = stage.site
     for name in random.sample(stage.active_names, len(stage.active_names)):
-        site.ctl("drain", name, TIMEOUT)
+        site.ctl("drain", name)
         assert site[name].admin("/readyz") is None, f"the drained node {name} is ready"
         restart(site, name)
 
