@@ -1,11 +1,15 @@
 """A split of a shard whose rooms are in use (docs/operating/splits.md)."""
 
 import hashlib
+import subprocess
 from random import Random
 
 from rehearsal.record import Record, Room
 from rehearsal.stage import Stage
-from rehearsal.steps.nodes import TIMEOUT
+from servers import PATIENCE
+
+# A split copies a file and purges two, which on a busy machine takes longer than `Site.ctl` waits.
+SPLIT_SECONDS = 300
 
 
 def split(stage: Stage, record: Record, random: Random) -> None:
@@ -17,7 +21,9 @@ def split(stage: Stage, record: Record, random: Random) -> None:
     (source,) = [it["shard"] for it in before if it["first_bucket"] <= bucket <= it["last_bucket"]]
 
     selection = random.choice([f"--shard={source}", f"--room={room.room}"])
-    stage.site.ctl("tenant", "split", room.tenant, selection, TIMEOUT)
+    command = stage.site.command("tenant", "split", room.tenant, selection, "--yes", f"--timeout={SPLIT_SECONDS}s")
+    done = subprocess.run(command, capture_output=True, text=True, timeout=SPLIT_SECONDS + PATIENCE)
+    assert done.returncode == 0, done.stderr[-1000:]
 
     added = {it["shard"] for it in ranges_of(stage, room.tenant)} - {it["shard"] for it in before}
     assert len(added) == 1, f"expected one new shard, found {added}"
