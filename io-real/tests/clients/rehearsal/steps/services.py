@@ -19,6 +19,8 @@ AGE_SECONDS = (6, 12)
 # These outages outlast the waiting times of their alerts.
 SEARCH_DOWN_SECONDS = 40
 BRIDGE_DOWN_SECONDS = 22
+# A link carries its backlog one event at a time, and an overloaded Synapse takes seconds for each.
+CROSSING_SECONDS = 240
 
 
 def restore_index(stage: Stage, record: Record, random: Random) -> None:
@@ -104,7 +106,11 @@ def send_across(stage: Stage, witness: Witness) -> Message:
     """Sends a message to a linked room, and waits until the homeserver has it."""
     message = witness.send()
     database = stage.homeserver.folder / "synapse.db"
-    wait_until("a message has reached Matrix", lambda: events_in(database, containing=message.marker))
+
+    deadline = time.monotonic() + CROSSING_SECONDS
+    while not events_in(database, containing=message.marker):
+        assert time.monotonic() < deadline, f"not yet: a message has reached Matrix: {stage.bridge.links()}"
+        time.sleep(1)
     return message
 
 
