@@ -46,14 +46,14 @@ def test_an_expired_kick_is_not_repeated_and_a_departure_in_the_outage_is_carrie
     assert mia.id in site.roles("kicks")
 
 
-def await_owed(site, room, count):
-    """Waits until this many redactions are due, for as long as their number changes."""
+def await_count(what, read, count):
+    """Waits until `read` returns `count`, for as long as its result changes."""
+    while (last := read()) != count:
+        wait_until(f"{count} {what}, not {last}", lambda: read() != last)
 
-    def due():
-        return owed(site)["redactions"].get(room, 0)
 
-    while (last := due()) != count:
-        wait_until(f"{count} redactions are due, not {last}", lambda: due() != last)
+def await_owed(site, count):
+    await_count("redactions are due", lambda: site.bridge.metric('matrix_owed{.*kind="redactions".*}'), count)
 
 
 def listed_redactions(site):
@@ -68,16 +68,15 @@ def listed_redactions(site):
 
 def test_all_refused_redactions_stay_due_after_their_erasures_have_expired(site):
     there, admin = adopted(site, "due")
-    secrets = [f"secret {number}" for number in range(210)]
-    seqs = []
-    for text in ["kept", *secrets]:
-        seqs.append(publish(site, "due", text))
-        wait_until("it has crossed", lambda: not site.bridge.metric("matrix_link_lag_seconds"))
+    # A page of the account data has 100.
+    secrets = [f"secret {number}" for number in range(101)]
+    seqs = [publish(site, "due", text) for text in ["kept", *secrets]]
+    await_count("entries wait", lambda: site.bridge.metric("matrix_link_entries_behind"), 0)
     admin.find(there, secrets[-1])
     set_levels(admin, there, events={"m.room.redaction": 100})
     for seq in seqs[1:]:
         site.ok("erase", room="due", seq=seq)
-    await_owed(site, "due", len(secrets))
+    await_owed(site, len(secrets))
     wait_until("they are listed", lambda: listed_redactions(site) == len(secrets))
 
     with lost_database(site):
@@ -87,10 +86,11 @@ def test_all_refused_redactions_stay_due_after_their_erasures_have_expired(site)
             "the erasure has expired",
             lambda: publish(site, "due", "later") and int(site.ok("history", room="due")["first"]) > head,
         )
-    await_owed(site, "due", len(secrets))
+    await_owed(site, len(secrets))
+    assert owed(site)["redactions"] == {"due": len(secrets)}
 
     set_levels(admin, there, events={})
-    await_owed(site, "due", 0)
+    await_owed(site, 0)
     assert set(admin.texts(there)) - {"later"} == {"kept"}
     wait_until("none is listed", lambda: listed_redactions(site) == 0)
 
