@@ -24,6 +24,8 @@ from rehearsal.record import (
 # Kinds of entries.
 MESSAGE = 1
 EDIT = 3
+# No type of webhook event has this kind (docs/clients/webhooks.md).
+HANDSHAKE = 7
 # The values of `Attempt.sdk` for which another system has given the acknowledgement.
 REMOTE = ("matrix", "peer")
 

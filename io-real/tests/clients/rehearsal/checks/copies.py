@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from rehearsal.checks.findings import Finding, compare, require
 from rehearsal.checks.history import entry_at
-from rehearsal.expected import Expected, path_of, streamed_copies
+from rehearsal.expected import HANDSHAKE, Expected, path_of, streamed_copies
 from rehearsal.observe.observed import Entry, Message, Observed
 from rehearsal.record import Failed, Loss, Record, StreamRestart
 
@@ -68,7 +68,8 @@ def webhooks_deliver_history(record: Record, observed: Observed) -> Iterator[Fin
                 delivered.append(seq)
             ids.add(delivery.id)
 
-        yield from compare("webhooks", f"the entries of {path}", [entry.seq for entry in entries], delivered)
+        due = [entry.seq for entry in entries if entry.kind != HANDSHAKE]
+        yield from compare("webhooks", f"the entries of {path}", due, delivered)
 
 
 def is_same(delivered: Entry, stored: Entry | None) -> bool:

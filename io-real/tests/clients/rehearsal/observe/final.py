@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
 
-from rehearsal.expected import REMOTE, Expected, path_of, streamed_copies
+from rehearsal.expected import HANDSHAKE, REMOTE, Expected, path_of, streamed_copies
 from rehearsal.expected_in_matrix import ExpectedInMatrix
 from rehearsal.observe import crossings, served
 from rehearsal.observe.observed import Delivery, DeviceStore, Observed, Store, StoreKind
@@ -100,7 +100,9 @@ class Observer:
 
     def read_webhooks(self) -> None:
         def is_ready(rooms: dict[str, list[Delivery]]) -> bool:
-            return self.has_all_heads({it.entry.chain for deliveries in rooms.values() for it in deliveries})
+            chains = {it.entry.chain for deliveries in rooms.values() for it in deliveries}
+            history = self.observed.history.values()
+            return all(it.chain in chains for entries in history for it in entries if it.kind != HANDSHAKE)
 
         self.observed.webhooks = self.caught_up(partial(served.read_webhooks, self.stage), is_ready)
 
