@@ -154,6 +154,11 @@ def test_one_command_rotates_a_key_while_the_cluster_serves(site):
         assert f"A former key of {name}: {before}" in site.ctl("config", "show")
         load.advances()
     load.finish()
+
+    refusals = site["a"].metric("peer_rejections_total")
+    site.ctl("shards")
+    assert site["a"].metric("peer_rejections_total") == refusals
+
     site.ctl("node", "add", "a")
     assert site.ctl("audit", "verify").startswith("intact")
     assert "of 3 replicas" in tigerchat("verify", site.folder / "receipt.json", "--config", config(site, "operator"))

@@ -16,7 +16,7 @@ use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 use tigerchat_node::audit::statement::Action;
 use tigerchat_node::config::nodes::Node;
 use tigerchat_node::config::{Config, Origin, Overrides, tenants};
-use tigerchat_node::control::client::{Remote, learn_directory, learn_replica_ids};
+use tigerchat_node::control::client::{Remote, learn_directory, learn_nodes};
 use tigerchat_node::control::configuration::check_tenants;
 use tigerchat_node::control::frames::{Needs, needs};
 use tigerchat_runtime::error::Failure;
@@ -93,8 +93,7 @@ impl Cluster {
             return Err(config.node.origin.error(ErrorCode::PeerRole, cause).into());
         }
         let log = if let Some(credentials) = &mut credentials {
-            learn_replica_ids(&mut config, credentials);
-            learn_directory(&mut config, credentials)
+            learn_nodes(&mut config, credentials)
         } else {
             // Plain links have no control channel, but a node's own configuration leads to its copy.
             let log = config.read_directory();

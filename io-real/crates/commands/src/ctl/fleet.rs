@@ -16,7 +16,7 @@ use tigerchat_node::audit::statement::Action;
 use tigerchat_node::config::known_keys::KnownKeys;
 use tigerchat_node::config::nodes::Node;
 use tigerchat_node::config::{Config, Overrides};
-use tigerchat_node::control::client::{Remote, adopt_directory, each, learn_directory, learn_replica_ids};
+use tigerchat_node::control::client::{Remote, adopt_directory, each, learn_nodes};
 use tigerchat_node::control::protocol::{NodeStatus, ReplicaStatus, Request};
 use tigerchat_node::health::presence;
 use tigerchat_runtime::error::{Failure, joined, numbered};
@@ -141,8 +141,7 @@ impl Fleet {
             config.values.conflict(&["peers.security"], cause)
         })?;
         let keys = remembered_keys(&config);
-        learn_replica_ids(&mut config, &credentials);
-        let log = learn_directory(&mut config, &mut credentials);
+        let log = learn_nodes(&mut config, &mut credentials);
         let mut fleet =
             Self { remotes: Remote::all(&config, &credentials, |_| true), keys, config, credentials, log };
         // A new key must be confirmed while the replicas with the known ones still run.

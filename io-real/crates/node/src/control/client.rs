@@ -245,6 +245,15 @@ pub fn learn_directory(config: &mut Config, credentials: &mut Arc<Credentials>) 
     log
 }
 
+/// Like [`learn_directory`], and also learns the replica ids of a cluster that may have no directory.
+pub fn learn_nodes(config: &mut Config, credentials: &mut Arc<Credentials>) -> DirectoryLog {
+    // With a directory, the file's keys may have been rotated, and a node would count the call as a refused peer.
+    if !config.last_directory().directory().exists() {
+        learn_replica_ids(config, credentials);
+    }
+    learn_directory(config, credentials)
+}
+
 /// Adopts the directory's nodes. An operator keeps a copy, also for the commands that work offline.
 pub fn adopt_directory(config: &mut Config, credentials: &mut Arc<Credentials>, log: &DirectoryLog) {
     if !log.directory().exists() {
