@@ -107,6 +107,21 @@ fn lists_make_no_message_and_no_answer_too_large_for_the_server() {
 }
 
 #[test]
+fn lists_make_no_message_too_large_for_a_frame() {
+    let mut bed = team(ModelCrypto::new(1));
+    invite_many(&mut bed, 30);
+    bed.intercept(|server, _, user, call| {
+        if call.method == "publish" && call.params.to_string().len() > 6_000 {
+            return Err(refusal("frame_too_large"));
+        }
+        server.call(user, call.method, &call.params)
+    });
+
+    bed.send(ADA, ROOM, "hello");
+    assert_eq!(bed.read(BOB, ROOM), ["hello"]);
+}
+
+#[test]
 fn a_server_cannot_move_alter_or_sign_a_statement() {
     let mut bed = trio(OpenMls);
     bed.stop(BOB);

@@ -172,7 +172,9 @@ impl<C: Crypto> Room<C> {
                 self.drop_handshake(cx);
                 self.give_up(cx, &error);
             }
-            Err(error) if error.name == "body_too_large" && self.remove_statement() => {}
+            Err(error)
+                if matches!(&*error.name, "body_too_large" | "frame_too_large")
+                    && self.remove_statement() => {}
             Err(error) => self.finish_draft(cx, Err(error)),
         }
     }
