@@ -23,6 +23,7 @@ from rehearsal.record import (
 
 # Kinds of entries.
 MESSAGE = 1
+ERASURE = 2
 EDIT = 3
 # No type of webhook event has this kind (docs/clients/webhooks.md).
 HANDSHAKE = 7

@@ -290,6 +290,14 @@ class Problem(Fact):
     error: str
 
 
+@dataclass(frozen=True, kw_only=True)
+class ExcusedError(Fact):
+    """An error of a user's action that a step of the operator explains."""
+
+    source: str
+    error: str
+
+
 F = TypeVar("F", bound=Fact)
 G = TypeVar("G", bound=Fact)
 

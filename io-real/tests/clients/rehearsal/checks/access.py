@@ -7,10 +7,13 @@ from collections.abc import Iterator
 from rehearsal.checks.findings import Finding, require
 from rehearsal.expected import Expected, Text, path_of
 from rehearsal.observe.observed import Observed
-from rehearsal.record import Deletion, ForbiddenRead, Loss, Membership, Record, Room, Shown
+from rehearsal.record import Deletion, ForbiddenRead, Loss, Membership, OperatorStep, Record, Room, Shown
 
 # The kinds of rooms whose texts may be in a store. The other stores serve all rooms.
-ROOM_KINDS_BY_STORE = {"peer": ("global",), "bridge": ("linked",), "logs": ()}
+ROOM_KINDS_BY_STORE = {"peer": ("global",), "bridge": (), "logs": ()}
+# The time in which a working bridge must kick a removed Matrix user, and the steps during which it cannot work.
+KICK_SECONDS = 10
+STEPS_WITHOUT_BRIDGE = ("upgrade", "lost-region", "older-bridge", "older-homeserver")
 
 Change = Membership | Deletion
 
@@ -18,6 +21,7 @@ Change = Membership | Deletion
 class Rights:
     def __init__(self, record: Record) -> None:
         self.losses = record.all(Loss)
+        self.bridge_stops = [step for step in record.all(OperatorStep) if step.name in STEPS_WITHOUT_BRIDGE]
         self.changes: dict[str, list[Change]] = defaultdict(list)
         for change in record.both(Membership, Deletion):
             self.changes[change.user].append(change)
@@ -50,6 +54,31 @@ class Rights:
             return shown.seq <= change.seq
         return not text or text.attempt.time < change.time
 
+    def precedes_kick(self, room: Room, shown: Shown, text: Text | None) -> bool:
+        """Until the kick, a removed user "can still read what other Matrix users write" (docs/clients/matrix.md)."""
+        removal = self.last_change(room, shown.user, shown.time)
+        if not (removal and text and text.attempt.sdk == "matrix" and shown.user.startswith("@")):
+            return False
+
+        due = removal.time + KICK_SECONDS
+        for step in self.bridge_stops:
+            if step.began < due:
+                due = max(due, step.time + KICK_SECONDS)
+        return text.attempt.time < due
+
+
+def reads_before_kicks(record: Record) -> int:
+    """The number of reads that only `precedes_kick` allows."""
+    expected = Expected(record)
+    rights = Rights(record)
+
+    def is_excused(shown: Shown) -> bool:
+        room = expected.rooms[path_of(shown)]
+        text = expected.text_of(shown.marker)
+        return not rights.allow(room, shown, text) and rights.precedes_kick(room, shown, text)
+
+    return sum(map(is_excused, record.all(Shown)))
+
 
 def grants(room: Room, user: str, last_change: Change | None) -> bool:
     if last_change:
@@ -64,11 +93,13 @@ def users_received_only_their_rooms(record: Record, observed: Observed) -> Itera
 
     for shown in record.all(Shown):
         path = path_of(shown)
+        room = expected.rooms[path]
         text = expected.text_of(shown.marker)
         if text and path_of(text.attempt) != path:
             yield Finding("subscriptions", f"{shown.user} got {text} as an entry of {path}")
-        elif not rights.allow(expected.rooms[path], shown, text):
-            yield Finding("subscriptions", f"{shown.user} got entry {shown.seq} of {path} without the right to it")
+        elif not rights.allow(room, shown, text) and not rights.precedes_kick(room, shown, text):
+            entry = shown.seq or shown.marker
+            yield Finding("subscriptions", f"{shown.user} got entry {entry} of {path} without the right to it")
 
 
 def forbidden_reads_were_refused(record: Record, observed: Observed) -> Iterator[Finding]:

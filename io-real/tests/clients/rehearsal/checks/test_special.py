@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from rehearsal import record as facts
-from rehearsal.checks import CHECKS
+from rehearsal.checks import CHECKS, access
 from rehearsal.checks.small_run import RULES, TENANT, SmallRun
 from rehearsal.observe.observed import DeviceStore, MatrixEvent
 
@@ -94,3 +94,27 @@ def test_an_older_homeserver_excuses_only_the_events_that_it_lacks():
     del run.events[-2:]
     run.add(facts.HomeserverLoss, began=0, events=["$out-2"], markers=["out-2"])
     assert run.failures(SPECIAL_RULES) == [f"delivery: Matrix: out-1 by ada (js) in {LINKED} is missing"]
+
+
+@pytest.mark.parametrize(
+    ("reader", "sdk", "seconds", "step", "is_excused"),
+    [
+        ("@vic", "matrix", 0, "backup", True),
+        ("@vic", "matrix", 30, "backup", False),
+        ("@vic", "matrix", 30, "older-bridge", True),
+        ("@vic", "matrix", 60, "older-bridge", False),
+        ("@vic", "js", 0, "older-bridge", False),
+        ("bob", "matrix", 0, "older-bridge", False),
+    ],
+)
+def test_a_removed_matrix_user_may_read_only_matrix_texts_until_the_kick_is_due(reader, sdk, seconds, step, is_excused):
+    run = SmallRun()
+    run.add(facts.OperatorStep, name=step, began=run.now, time=run.now + 40)
+    run.add(facts.Membership, room="linked", user=reader, is_member=False, began=run.now)
+
+    run.now += seconds
+    run.send("late", room="linked", sdk=sdk)
+    run.add(facts.Shown, room="linked", user=reader, seq=None, marker="late")
+
+    assert (run.failures([access.users_received_only_their_rooms]) == []) == is_excused
+    assert access.reads_before_kicks(run.record) == is_excused

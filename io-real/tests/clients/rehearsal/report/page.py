@@ -5,7 +5,8 @@ from html import escape
 from pathlib import Path
 from string import Template
 
-from rehearsal.record import Ack, Deletion, Erasure, File, LostEntry, Record
+from rehearsal.checks.access import reads_before_kicks
+from rehearsal.record import Ack, Deletion, Erasure, ExcusedError, File, LostEntry, Record
 from rehearsal.report.plot import plot_latency
 from rehearsal.report.verdict import Verdict
 from rehearsal.report.waits import waits_by_step
@@ -17,6 +18,7 @@ COUNTED = {
     "Erasures": Erasure,
     "Deleted accounts": Deletion,
     "Entries in an accepted loss": LostEntry,
+    "Errors that a step explains": ExcusedError,
 }
 
 
@@ -46,7 +48,9 @@ def write_page(path: Path, seed: int, record: Record, verdicts: list[Verdict]) -
 
 
 def totals(record: Record) -> str:
-    return " ".join(f"{name}: {len(record.all(kind)):,}." for name, kind in COUNTED.items())
+    counts = {name: len(record.all(kind)) for name, kind in COUNTED.items()}
+    counts["Matrix texts read before a kick"] = reads_before_kicks(record)
+    return " ".join(f"{name}: {count:,}." for name, count in counts.items())
 
 
 def step_rows(record: Record) -> list[list[str]]:

@@ -2,10 +2,8 @@
 
 from dataclasses import dataclass
 
+from rehearsal.expected import REMOTE
 from rehearsal.record import Ack, Attempt, Fact, OperatorStep, Record, Room
-
-# These users send to another server than the cluster that is operated.
-REMOTE_SDKS = ("matrix", "peer")
 
 
 @dataclass(frozen=True)
@@ -29,7 +27,7 @@ def waits_in(record: Record) -> list[Wait]:
     Nothing forbids a probe, so a failed probe waits for the next acknowledgement in its room. Without any, it waits
     until the end of the record. Other texts count only if they were acknowledged.
     """
-    attempts = [it for it in record.all(Attempt, is_offline=False) if it.sdk not in REMOTE_SDKS]
+    attempts = [it for it in record.all(Attempt, is_offline=False) if it.sdk not in REMOTE]
     probes = {(room.tenant, room.room) for room in record.all(Room, kind="probe")}
     acknowledged = {ack.marker: ack.time for ack in reversed(record.all(Ack))}
     end = max((fact.time for fact in record.all(Fact)), default=0)

@@ -1,11 +1,11 @@
 """A split of a shard whose rooms are in use (docs/operating/splits.md)."""
 
-import hashlib
 import subprocess
 from random import Random
 
 from rehearsal.record import Record, Room
 from rehearsal.stage import Stage
+from rehearsal.users.probes import bucket_of
 from servers import PATIENCE
 
 # A split copies a file and purges two, which on a busy machine takes longer than `Site.ctl` waits.
@@ -17,7 +17,7 @@ def split(stage: Stage, record: Record, random: Random) -> None:
     kind = random.choice(sorted({room.kind for room in record.all(Room)}))
     room = random.choice(sorted(record.all(Room, kind=kind), key=lambda it: (it.tenant, it.room)))
     before = ranges_of(stage, room.tenant)
-    bucket = int(hashlib.sha256(room.room.encode()).hexdigest()[:3], 16)
+    bucket = bucket_of(room.room)
     (source,) = [it["shard"] for it in before if it["first_bucket"] <= bucket <= it["last_bucket"]]
 
     selection = random.choice([f"--shard={source}", f"--room={room.room}"])

@@ -87,6 +87,4 @@ class Activities:
 
     def record_surprises(self) -> None:
         while self.surprises:
-            surprise = self.surprises.pop(0)
-            if not surprise.is_excused(self.record):
-                self.record.add(surprise.as_problem())
+            self.record.add(self.surprises.pop(0).as_fact(self.record))

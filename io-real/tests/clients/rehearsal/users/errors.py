@@ -6,7 +6,7 @@ import time
 from dataclasses import dataclass, field
 
 from rehearsal.install import CHECKOUT
-from rehearsal.record import Loss, OperatorStep, Problem, Record
+from rehearsal.record import ExcusedError, Loss, OperatorStep, Problem, Record
 
 REGISTRY = (CHECKOUT / "docs/reference/errors.md").read_text()
 NAMES = {int(code): name for code, name in re.findall(r"^\| (\d+) \| `(\w+)` \|", REGISTRY, re.MULTILINE)}
@@ -68,5 +68,6 @@ class Surprise:
     def overlaps(self, start: float, end: float) -> bool:
         return start <= self.ended and self.began <= end
 
-    def as_problem(self) -> Problem:
-        return Problem(time=self.ended, source=self.source, error=self.error)
+    def as_fact(self, record: Record) -> ExcusedError | Problem:
+        kind = ExcusedError if self.is_excused(record) else Problem
+        return kind(time=self.ended, source=self.source, error=self.error)

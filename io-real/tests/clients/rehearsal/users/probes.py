@@ -14,9 +14,13 @@ BUCKETS = 4096
 ROOMS = 8
 
 
+def bucket_of(room: str) -> int:
+    return int(hashlib.sha256(room.encode()).hexdigest()[:3], 16)
+
+
 def room_in(bucket: int) -> str:
     names = (f"probe-{number}" for number in itertools.count())
-    return next(name for name in names if int(hashlib.sha256(name.encode()).hexdigest()[:3], 16) == bucket)
+    return next(name for name in names if bucket_of(name) == bucket)
 
 
 @dataclass

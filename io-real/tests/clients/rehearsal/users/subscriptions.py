@@ -4,10 +4,9 @@ import itertools
 from dataclasses import dataclass
 from typing import Any
 
+from rehearsal.expected import ERASURE, MESSAGE
 from rehearsal.record import Discontinuity, Record, Shown, marker_in
 
-MESSAGE = 1
-ERASURE = 2
 NUMBERS = itertools.count(1)
 
 
