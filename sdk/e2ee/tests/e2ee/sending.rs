@@ -4,6 +4,7 @@ use serde_json::json;
 use tigerchat_client::Commands as _;
 use tigerchat_e2ee::{Command, Draft, SendOptions};
 use tigerchat_e2ee_scenarios::ModelCrypto;
+use tigerchat_e2ee_scenarios::bed::refusal;
 
 use crate::bed::{ADA, BOB, ROOM, team};
 use crate::client::open;
@@ -34,6 +35,28 @@ fn a_repeated_key_gets_the_first_position_unless_a_restore_has_lost_the_message(
     bed.restore(&backup);
     assert_eq!(bed.run(ADA, keyed("third")).unwrap()["duplicate"], false);
     assert_eq!(bed.read(ADA, ROOM), ["third"]);
+}
+
+#[test]
+fn a_repeated_key_gets_the_position_of_a_message_that_has_survived_a_restore() {
+    for is_cursor_lost in [false, true] {
+        let mut bed = team(ModelCrypto::new(1));
+        let first = bed.run(ADA, keyed("first")).unwrap();
+        let backup = bed.server.clone();
+        if is_cursor_lost {
+            bed.send(ADA, ROOM, "lost");
+        }
+        bed.restore(&backup);
+
+        // A real server refuses another ciphertext with the same key.
+        bed.intercept(|server, _, user, call| match call.method {
+            "publish" => Err(refusal("key_conflict")),
+            method => server.call(user, method, &call.params),
+        });
+        let second = bed.run(ADA, keyed("second")).unwrap();
+        assert_eq!(second["seq"], first["seq"]);
+        assert_eq!(second["duplicate"], true);
+    }
 }
 
 #[tokio::test]

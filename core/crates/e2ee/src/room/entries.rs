@@ -73,6 +73,7 @@ impl<C: Crypto> Room<C> {
                 seq,
                 time: entry.text("time").into(),
             });
+            self.confirm_key_of(cx, entry);
         } else {
             self.state.time = entry.number("time");
         }

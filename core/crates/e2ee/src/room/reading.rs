@@ -278,7 +278,9 @@ impl<C: Crypto> Room<C> {
         let next = if entry.is_null() { page.number("head") + 1 } else { entry.number("seq") };
         let (first, last) = (page.number("first"), next.saturating_sub(1));
         let is_intact = (next, entry.number("time")) == (self.state.seq, self.state.time);
-        if !is_intact && self.may_be_foreign(cx) {
+        if is_intact {
+            self.confirm_keys_to_cursor(cx);
+        } else if self.may_be_foreign(cx) {
             self.detach_texts();
         }
 

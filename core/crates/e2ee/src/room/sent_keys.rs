@@ -18,7 +18,7 @@ const KEYS_MAX: usize = 1_000;
 #[derive(Serialize, Deserialize)]
 pub(super) struct SentKey {
     key: String,
-    /// Another cluster may have lost the message.
+    /// The last cluster that is known to have the message. Another may have lost it.
     cluster: String,
     expires_at: u64,
     position: Value,
@@ -39,6 +39,29 @@ impl<C: Crypto> Room<C> {
         let mut position = position.clone();
         position["duplicate"] = true.into();
         self.sent_keys.push(SentKey { key, cluster: cx.cluster.clone(), expires_at: cx.now + DAY, position });
+    }
+
+    /// The new cluster has the cursor's entry, and so all that the room's previous cluster had before it.
+    pub(super) fn confirm_keys_to_cursor(&mut self, cx: &Context<C>) {
+        let previous = self.state.cluster.clone();
+        let cursor = self.state.seq;
+        self.confirm_keys(cx, &|it| it.cluster == previous && it.position.number("seq") <= cursor);
+    }
+
+    pub(super) fn confirm_key_of(&mut self, cx: &Context<C>, entry: &Value) {
+        let seq = entry.number("seq");
+        let time = entry.number("time");
+        self.confirm_keys(cx, &|it| it.position.number("seq") == seq && it.position.number("time") == time);
+    }
+
+    fn confirm_keys(&mut self, cx: &Context<C>, has_survived: &dyn Fn(&SentKey) -> bool) {
+        let survivors = self.sent_keys.iter().filter(|(_, it)| has_survived(it));
+        let names = Vec::from_iter(survivors.map(|(name, _)| name.clone()));
+
+        for name in names {
+            let sent = self.sent_keys.remove(&name).expect("it was just listed");
+            self.sent_keys.insert(name, SentKey { cluster: cx.cluster.clone(), ..sent });
+        }
     }
 
     /// The position of an earlier message with the draft's key.
