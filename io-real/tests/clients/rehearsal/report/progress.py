@@ -4,6 +4,7 @@ import threading
 import time
 
 from rehearsal.record import Ack, AlertSample, Problem, Record
+from rehearsal.report.verdict import brief
 from rehearsal.report.waits import waits_in
 
 INTERVAL_SECONDS = 15
@@ -30,7 +31,12 @@ class Progress:
         print(f"{elapsed // 60:3}:{elapsed % 60:02}  {text}", flush=True)
 
     def follow(self) -> None:
+        printed = 0
         while not self.stopping.wait(INTERVAL_SECONDS):
+            for problem in self.record.all(Problem)[printed:]:
+                self.print(f"  {problem.source}: {brief(problem.error)}")
+                printed += 1
+
             self.print(f"  {self.status()}")
 
     def status(self) -> str:

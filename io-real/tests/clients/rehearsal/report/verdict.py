@@ -9,6 +9,10 @@ EXAMPLES = 5
 STACK = re.compile(r"Traceback \(most recent call last\):\n(  .*\n)*")
 
 
+def brief(error: str) -> str:
+    return textwrap.shorten(STACK.sub("", error), 400)
+
+
 @dataclass(frozen=True)
 class Verdict:
     claim: str
@@ -24,6 +28,6 @@ class Verdict:
 
     @property
     def examples(self) -> list[str]:
-        lines = [textwrap.shorten(STACK.sub("", violation), 400) for violation in self.violations[:EXAMPLES]]
+        lines = [brief(violation) for violation in self.violations[:EXAMPLES]]
         omitted = len(self.violations) - len(lines)
         return [*lines, f"and {omitted} more"] if omitted else lines
