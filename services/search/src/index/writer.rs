@@ -10,10 +10,11 @@ use std::time::Duration;
 use std::{fmt, fs};
 
 use serde::{Deserialize, Serialize};
+use tantivy::directory::MmapDirectory;
 use tantivy::indexer::IndexWriterOptions;
 use tantivy::query::{AllQuery, BooleanQuery, Query, RangeQuery, TermQuery};
 use tantivy::schema::IndexRecordOption;
-use tantivy::{Index, IndexReader, IndexWriter, ReloadPolicy, Result, TantivyDocument, Term};
+use tantivy::{Index, IndexReader, IndexSettings, IndexWriter, ReloadPolicy, Result, TantivyDocument, Term};
 
 use super::purge::{PurgePolicy, needs_merge};
 use super::{
@@ -55,7 +56,15 @@ pub(crate) struct Progress {
     pub(crate) is_complete: bool,
 }
 
+/// An index as of its last commit.
+struct Opened {
+    directory: MmapDirectory,
+    index: Index,
+    progress: Progress,
+}
+
 pub(crate) struct Writer {
+    directory: MmapDirectory,
     index: Index,
     purge: Duration,
     /// Absent while the index is idle, so that many small tenants are cheap.
@@ -70,7 +79,7 @@ pub(crate) struct Writer {
 impl Writer {
     /// An index that is damaged, or of another format, is replaced by an empty one.
     pub(super) fn open(folder: &Path, purge: Duration) -> Result<Self> {
-        let (index, progress) = match load(folder) {
+        let Opened { directory, index, progress } = match load(folder) {
             Some(found) => found,
             None => {
                 if folder.exists() {
@@ -78,13 +87,24 @@ impl Writer {
                     fs::remove_dir_all(folder)?;
                 }
                 fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-                (Index::create_in_dir(folder, schema())?, Progress::default())
+
+                let directory = MmapDirectory::open(folder)?;
+                let index = Index::create(directory.clone(), schema(), IndexSettings::default())?;
+                Opened { directory, index, progress: Progress::default() }
             }
         };
         index.tokenizers().register(TOKENIZER, Terms::default());
         let reader = index.reader_builder().reload_policy(ReloadPolicy::Manual).try_into()?;
-        let mut this =
-            Self { index, purge, threads: None, has_changes: false, reader, progress, snapshot: None };
+        let mut this = Self {
+            directory,
+            index,
+            purge,
+            threads: None,
+            has_changes: false,
+            reader,
+            progress,
+            snapshot: None,
+        };
         match this.commit() {
             Ok(_) => Ok(this),
             Err(error) => {
@@ -173,6 +193,8 @@ impl Writer {
     pub(crate) fn collect_garbage(&mut self) -> Result<()> {
         let was_idle = self.threads.is_none();
         self.threads()?.garbage_collect_files().wait()?;
+        // The directory remembers each file that it has ever mapped. Only this call drops the unused entries.
+        self.directory.get_cache_info();
         if was_idle { self.stop_threads() } else { Ok(()) }
     }
 }
@@ -183,8 +205,9 @@ impl fmt::Debug for Writer {
     }
 }
 
-fn load(folder: &Path) -> Option<(Index, Progress)> {
-    let index = Index::open_in_dir(folder).ok()?;
+fn load(folder: &Path) -> Option<Opened> {
+    let directory = MmapDirectory::open(folder).ok()?;
+    let index = Index::open(directory.clone()).ok()?;
     let (format, progress): (u32, _) = serde_json::from_str(&index.load_metas().ok()?.payload?).ok()?;
     let is_intact = || {
         let opens = |it| tantivy::SegmentReader::open(it).is_ok();
@@ -192,7 +215,11 @@ fn load(folder: &Path) -> Option<(Index, Progress)> {
             index.validate_checksum().ok()?.is_empty() && index.searchable_segments().ok()?.iter().all(opens),
         )
     };
-    (format == FORMAT && index.schema() == schema() && is_intact()?).then_some((index, progress))
+    (format == FORMAT && index.schema() == schema() && is_intact()?).then_some(Opened {
+        directory,
+        index,
+        progress,
+    })
 }
 
 fn document(room: &Room, message: &Message, rules: &Rules) -> TantivyDocument {
