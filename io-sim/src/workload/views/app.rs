@@ -246,6 +246,9 @@ impl App {
         if self.timelines.iter().any(|it| it.lacks_early_mentions(truth)) {
             turn.world.tally(Tally::Excused("mention-before-release-4"));
         }
+        if self.timelines.iter().any(|it| it.counts_early_replies(truth)) {
+            turn.world.tally(Tally::Excused("reply-before-release-4"));
+        }
 
         self.timelines.iter_mut().for_each(|it| has_acted |= it.require_expiry(truth));
         if has_acted {

@@ -399,6 +399,14 @@ impl TimelineScreen {
         })
     }
 
+    pub(super) fn counts_early_replies(&self, truth: &Truth) -> bool {
+        let Some(room) = truth.rooms.get(self.room).filter(|_| self.has_attention) else { return false };
+        self.committed().any(|message| {
+            let answered = room.messages.iter().find(|it| message.seq == Some(number(&it["seq"])));
+            answered.is_some_and(|it| early_replies_counted(message, it, room, truth) > 0)
+        })
+    }
+
     fn lacks_thread(&self, room: &Room) -> bool {
         self.thread.is_some_and(|thread| {
             !room.messages.iter().any(|it| self.lists(it) || number(&it["seq"]) == thread)
@@ -425,7 +433,8 @@ impl TimelineScreen {
                 let marks = json!([answered["mentioned"] == true, number(&answered["unread_replies"])]);
                 let name = format!("the mention and the unread replies of {}", message.id);
                 let mentioned = message.mentioned || is_early_mention(answered, truth);
-                same(&name, &json!([mentioned, message.unread_replies]), &marks)?;
+                let unread = message.unread_replies - early_replies_counted(message, answered, room, truth);
+                same(&name, &json!([mentioned, unread]), &marks)?;
             }
         }
 
@@ -440,6 +449,14 @@ impl TimelineScreen {
 /// Pages mark such a message only once its room has had a mention under release 4.
 fn is_early_mention(answered: &Value, truth: &Truth) -> bool {
     answered["mentioned"] == true && (1..=truth.release_3_through).contains(&number(&answered["op"]))
+}
+
+/// How many of the unread replies that only the timeline has may be of release 3, which pages count as read.
+fn early_replies_counted(message: &Message, answered: &Value, room: &Room, truth: &Truth) -> u64 {
+    let replies = room.messages.iter().filter(|it| it["parent"] == answered["seq"]);
+    let early = replies.filter(|it| (1..=truth.release_3_through).contains(&number(&it["op"])));
+    let excess = message.unread_replies.saturating_sub(number(&answered["unread_replies"]));
+    excess.min(early.count() as u64)
 }
 
 fn some_anchor(turn: &mut Turn<'_, '_>, room: &str) -> Anchor {
