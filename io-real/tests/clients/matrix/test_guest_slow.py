@@ -256,16 +256,18 @@ def test_a_reply_stays_in_its_thread_and_a_reaction_keeps_its_spelling(site):
     assert keys == ["👍\ufe0f"] * 2
 
 
-def test_a_store_that_is_added_later_takes_files(site, seaweed):
-    there, bob = created(site, "store")
-    uri = bob.upload(b"a plan")
-    bob.send(there, {"msgtype": "m.file", "body": "early.pdf", "url": uri})
-    site.find("store", "[file: early.pdf]")
+def test_a_store_that_is_added_later_takes_files(tmp_path, seaweed):
+    with Bridged(tmp_path, Synapse(tmp_path / "synapse")) as site:
+        site.begin()
+        there, bob = created(site, "store")
+        uri = bob.upload(b"a plan")
+        bob.send(there, {"msgtype": "m.file", "body": "early.pdf", "url": uri})
+        site.find("store", "[file: early.pdf]")
 
-    seaweed.bucket().configure(site["a"])
-    assert "reloaded" in site["a"].reload()
-    bob.send(there, {"msgtype": "m.file", "body": "late.pdf", "url": uri})
-    assert site.find("store", "late.pdf")["body"]["attachments"][0]["size"] == 6
+        seaweed.bucket().configure(site["a"])
+        assert "reloaded" in site["a"].reload()
+        bob.send(there, {"msgtype": "m.file", "body": "late.pdf", "url": uri})
+        assert site.find("store", "late.pdf")["body"]["attachments"][0]["size"] == 6
 
 
 @pytest.mark.parametrize("arguments", [["status"], ["check", "--offline"]])
