@@ -259,7 +259,7 @@ def test_the_released_tigerctl_operates_a_directory_of_the_new_format(tmp_path, 
         site.begin()
         for room in site.rooms.values():
             site.ctl("erase", "--yes", "--room", room, "--seq", 1)
-            assert "body" not in site.rows("tail", room, "--no-follow")[0]
+            assert site.rows("tail", room, "--no-follow")[0]["erased"]
 
         site.ctl("tenant", "create", "acme", "--shards", 1)
         site.ctl("node", "rotate-key", "a")
