@@ -262,7 +262,6 @@ def test_the_released_tigerctl_operates_a_directory_of_the_new_format(tmp_path, 
             assert site.rows("tail", room, "--no-follow")[0]["erased"]
 
         site.ctl("tenant", "create", "acme", "--shards", 1)
-        site.ctl("node", "rotate-key", "a")
         site.ctl("drain", "b")
         site.ctl("undrain", "b")
         assert site.ctl("audit", "verify").startswith("intact")
@@ -275,6 +274,7 @@ def test_the_released_tigerctl_operates_a_directory_of_the_new_format(tmp_path, 
         site.resume(MAIN)
         site.ctl("recover", "--yes", "--from", tmp_path / "backup")
         site.heals()
+        site.ctl("node", "rotate-key", "a")
         site.publish_everywhere("three", 4)
 
 
