@@ -9,6 +9,7 @@ import json
 import re
 import secrets
 import threading
+from collections import defaultdict
 from dataclasses import dataclass, field
 from pathlib import Path
 from time import time as now
@@ -314,7 +315,8 @@ class Record:
 
     def __init__(self, path: Path | None = None) -> None:
         self.path = path
-        self._facts: list[Fact] = []
+        # A fact is listed under each of its classes. A scan of all facts would delay the threads that measure latency.
+        self._facts: dict[type, list] = defaultdict(list)
         self._lock = threading.Lock()
 
     @classmethod
@@ -329,7 +331,8 @@ class Record:
 
     def add(self, fact: F) -> F:
         with self._lock:
-            self._facts.append(fact)
+            for kind in type(fact).__mro__:
+                self._facts[kind].append(fact)
             if self.path:
                 with self.path.open("a") as file:
                     print(json.dumps({"fact": type(fact).__name__, **dataclasses.asdict(fact)}), file=file)
@@ -338,13 +341,16 @@ class Record:
     def all(self, kind: type[F], /, **fields: object) -> list[F]:
         """The facts of this kind whose fields have these values."""
         with self._lock:
-            facts = [fact for fact in self._facts if isinstance(fact, kind)]
-        return [fact for fact in facts if all(getattr(fact, name) == value for name, value in fields.items())]
+            facts = list(self._facts[kind])
+
+        for name, value in fields.items():
+            facts = [fact for fact in facts if getattr(fact, name) == value]
+        return facts
 
     def both(self, first: type[F], second: type[G]) -> list[F | G]:
         """The facts of two kinds, in their common order."""
         with self._lock:
-            return [fact for fact in self._facts if isinstance(fact, (first, second))]
+            return [fact for fact in self._facts[Fact] if isinstance(fact, (first, second))]
 
     def new_marker(self) -> str:
         """A random word, so that an index cannot store it as a short difference from another marker."""
