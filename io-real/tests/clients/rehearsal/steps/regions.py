@@ -20,6 +20,8 @@ CUT_SECONDS = (4, 8)
 DECISION_SECONDS = 15
 # The time for which the promoted region serves alone.
 ALONE_SECONDS = 10
+# After a switch, the users stay on the old region's edges for so long.
+DETOUR_SECONDS = 10
 
 
 def switch(stage: Stage, record: Record, random: Random) -> None:
@@ -30,6 +32,10 @@ def switch(stage: Stage, record: Record, random: Random) -> None:
     leaders = stage.site.serving_status()["leaders"]
     assert set(leaders.values()) <= set(stage.active_names), leaders
     stage.site.heals()
+
+    # Otherwise no later step would stop an edge with these users.
+    time.sleep(DETOUR_SECONDS)
+    stage.proxy.restart()
 
 
 def lose_region(stage: Stage, record: Record, random: Random) -> None:
