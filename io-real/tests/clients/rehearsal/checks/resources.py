@@ -8,7 +8,7 @@ import itertools
 import statistics
 from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from rehearsal.checks.findings import Finding, require
 from rehearsal.observe.observed import Observed
@@ -20,6 +20,8 @@ PARTS = 3
 PART_SAMPLES_MIN = 4
 # A split adds a shard, and a switch makes replicas of mirrors.
 OVERALL_FACTOR = 2
+# A node's first switch raises its memory once. Further switches level off.
+SWITCH_BYTES = 64 * MIB
 
 
 @dataclass(frozen=True)
@@ -44,7 +46,10 @@ def resources_level_off(record: Record, observed: Observed) -> Iterator[Finding]
     times = [attempt.time for attempt in record.all(Attempt)] or [0]
     steady_from = max([times[0], *(step.time for step in record.all(OperatorStep))])
 
-    for resource in ALLOWANCES:
+    for resource, allowance in ALLOWANCES.items():
+        if resource == "memory" and record.all(OperatorStep, name="switch"):
+            allowance = replace(allowance, overall=allowance.overall + SWITCH_BYTES)
+
         series = defaultdict(list)
         for sample in record.all(ResourceSample, resource=resource):
             if times[0] <= sample.time <= times[-1]:
@@ -52,7 +57,7 @@ def resources_level_off(record: Record, observed: Observed) -> Iterator[Finding]
 
         yield from require(series, resource, "sample")
         for name, samples in series.items():
-            if fault := fault_of(samples, steady_from, ALLOWANCES[resource]):
+            if fault := fault_of(samples, steady_from, allowance):
                 yield Finding(resource, f"{name}: {fault}")
 
 
