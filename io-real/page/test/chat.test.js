@@ -174,3 +174,20 @@ test("a global room opens outside its home, and shows a late message in the past
   await message(page, "first").waitFor();
   assert.deepEqual(await texts(page), ["first", "second"]);
 });
+
+test("a list ignores a scroll event that arrives after its room was left", async (t) => {
+  for (const room of ["scrolled", "following"]) await site.rpc("ada", "room_create", { room });
+  const page = await open(await profile(t), "ada", "scrolled");
+  await send(page, "hello");
+  const list = await page.locator(".tc-main .tc-log").elementHandle();
+
+  await page.evaluate('location.hash = "following"');
+  await list.waitForElementState("hidden");
+  const errors = await list.evaluate((element) => {
+    const messages = [];
+    element.ownerDocument.defaultView.addEventListener("error", ({ message }) => messages.push(message));
+    element.dispatchEvent(new Event("scroll"));
+    return messages;
+  });
+  assert.deepEqual(errors, []);
+});

@@ -111,8 +111,11 @@ function usePosition(element: RefObject<HTMLElement | null>, { rows, target, isL
 
   /** Only a move upwards leaves the end: growing content or a shrinking window does not. */
   function readPosition(): void {
-    const { scrollTop, clientHeight } = element.current!;
-    const distance = distanceFromEnd(element.current!);
+    // A scroll event comes with the next frame. Preact delivers it even if the list is gone by then.
+    if (!element.current) return;
+
+    const { scrollTop, clientHeight } = element.current;
+    const distance = distanceFromEnd(element.current);
     const isPlaced = target !== undefined && settled === target && clientHeight > 0;
     if (isPlaced && distance <= END_PX) scroll.follows = isLive;
     else if (isPlaced && scrollTop < scroll.top) scroll.follows = false;
@@ -140,7 +143,7 @@ function usePosition(element: RefObject<HTMLElement | null>, { rows, target, isL
     setToFocus(undefined);
   });
 
-  useEffect(() => void (element.current && readPosition()));
+  useEffect(readPosition);
   return { virtualizer, moveTo, pin, readPosition };
 }
 
