@@ -71,7 +71,8 @@ enum Task {
 impl Options {
     fn asks_for(&self, bug: &Bug) -> bool {
         if self.tests {
-            return bug.diff.contains("+++ b/core/");
+            // The tests of `core` do not reach the crates for encryption and Matrix, which are in its folder.
+            return ["+++ b/core/src/", "+++ b/core/crates/protocol/"].iter().any(|it| bug.diff.contains(it));
         }
         bug.deep.is_some() == self.deep || !self.only.is_empty()
     }
