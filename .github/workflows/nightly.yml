@@ -106,6 +106,28 @@ jobs:
             target/nightly/rehearsal/*.*
             target/nightly/rehearsal/**/*log
 
+  # Each of these can take hours, so they do not fit the time limit of the last job.
+  bugs:
+    runs-on: ubuntu-latest
+    timeout-minutes: 360
+    container: rust:1.95-bookworm
+    strategy:
+      fail-fast: false
+      matrix:
+        parts: [bugs deep, unasserted, tests mutants]
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/nightly
+        env:
+          NIGHTLY_PARTS: ${{ matrix.parts }}
+      - name: Keep the report
+        if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.parts }}
+          path: target/nightly
+
   nightly:
     runs-on: ubuntu-latest
     timeout-minutes: 360
@@ -140,7 +162,7 @@ jobs:
           restore-keys: fuzz-corpus-
       - run: .ci/nightly
         env:
-          NIGHTLY_WITHOUT: worlds rehearsal
+          NIGHTLY_WITHOUT: worlds rehearsal bugs deep unasserted tests mutants
       - name: Save the fuzz corpus
         if: always()
         uses: actions/cache/save@v4
