@@ -1,4 +1,4 @@
-//! The erasure operator: it erases messages, in most runs with `--now`, during the fault phase and once more at the end,
+//! The erasure operator: it erases messages, in some runs with `--now`, during the fault phase and once more at the end,
 //! then searches the disks byte by byte for their bodies. It has a session like an edge (`session`).
 //!
 //! Invariant: it searches when every healed replica reports a clean disk, or has had the documented number of
