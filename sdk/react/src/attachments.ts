@@ -2,7 +2,7 @@
 // Hooks that upload files and show them.
 import { useCallback, useEffect, useMemo, useRef, useState } from "react";
 import { type Attachment, ClientError, type U64Like } from "tigerchat";
-import { download, type DownloadOptions, type Progress, upload, type UploadOptions } from "tigerchat/attachments";
+import { cancelUpload, download, type DownloadOptions, type Progress, upload, type UploadOptions } from "tigerchat/attachments";
 import { useClient } from "./provider.js";
 
 interface Files {
@@ -16,7 +16,7 @@ export interface FilesOption {
 }
 
 export interface Upload extends Progress {
-  /** The key for a list, and for `remove`. */
+  /** The key for a list, and for `discard` and `remove`. */
   id: number;
   file: Blob;
   status: "uploading" | "done" | "failed";
@@ -42,6 +42,7 @@ function useFiles(options: FilesOption): Files | undefined {
 
 /** The files of the next message. Unmounting, or another room or client, cancels and drops them. */
 export function useUploads(room: string, options: FilesOption = {}) {
+  const client = useClient();
   const files = useFiles(options);
   const [uploads, setUploads] = useState<readonly Upload[]>([]);
   const { current: own } = useRef({ lastId: 0, running: new Map<number, AbortController>() });
@@ -50,6 +51,14 @@ export function useUploads(room: string, options: FilesOption = {}) {
     own.running.get(id)?.abort();
     setUploads((all) => all.filter((item) => item.id !== id));
   }, [own]);
+
+  // `remove` must not cancel, because the file's message may still wait in an outbox.
+  const discard = useCallback((id: number): void => {
+    const attachment = uploads.find((item) => item.id === id)?.attachment;
+    // If this fails, as on an older server, the upload expires.
+    if (client && attachment) cancelUpload(client, room, attachment).catch(() => {});
+    remove(id);
+  }, [client, room, uploads, remove]);
 
   const clear = useCallback((): void => {
     for (const controller of own.running.values()) controller.abort();
@@ -69,7 +78,7 @@ export function useUploads(room: string, options: FilesOption = {}) {
 
   useEffect(() => clear, [clear, files, room]);
   const attachments = useMemo(() => uploads.flatMap(({ attachment }) => attachment ?? []), [uploads]);
-  return { uploads, attachments, isUploading: uploads.some(({ status }) => status === "uploading"), add, remove, clear };
+  return { uploads, attachments, isUploading: uploads.some(({ status }) => status === "uploading"), add, discard, remove, clear };
 }
 
 /** Reads and checks a file of the message `seq`, or with `preview` its preview if it has one. Without an attachment, it stays loading. */

@@ -134,6 +134,33 @@ test("files are uploaded, cancelled, sent and shown, and their URL ends with the
   assert.equal(resolveObjectURL(url), undefined);
 });
 
+test("a discarded upload ends, and a removed one can still be sent", async (t) => {
+  const eve = new Client({ url: dev.url, token: "demo:eve" });
+  t.after(() => eve.close());
+  await eve.roomCreate("drafts");
+  let files!: ReturnType<typeof useUploads>;
+  function Draft(): string {
+    files = useUploads("drafts");
+    return [files.uploads.map(({ status }) => status), usePresence("drafts").count].join("|");
+  }
+  const { root, shows } = hydrate(h(ChatProvider, { client: eve }, h(Draft)));
+  t.after(() => root.unmount());
+  await shows("|1");
+
+  const discarded = files.add(new Blob(["discarded"]));
+  const removed = files.add(new Blob(["removed"]));
+  await shows("done,done|1");
+  const { attachments } = files;
+
+  const { mock } = t.mock.method(eve, "call");
+  files.discard(discarded);
+  files.remove(removed);
+  await Promise.all([shows("|1"), ...mock.calls.map(({ result }) => result)]);
+
+  await assert.rejects(eve.publish("drafts", "", { attachments: attachments.slice(0, 1) }), { reason: "attachment_unknown" });
+  await eve.publish("drafts", "", { attachments: attachments.slice(1) });
+});
+
 test("a search follows its query, and loads more", async (t) => {
   let loadMore!: () => void;
   function Hits({ query }: { query?: string }): string {
