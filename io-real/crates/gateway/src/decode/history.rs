@@ -1,12 +1,15 @@
 //! The `history` command that `GET /v1/rooms/ROOM/history?...` stands for.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use serde_json::Value;
 use tigerchat_core::chat::is_room_id;
 
 /// The query parameters whose numbers are JSON strings in the command.
 const NUMBERS: [&str; 9] =
     ["thread", "from", "before", "after", "around", "since_time", "until_time", "floor", "epoch"];
+pub(crate) const FLOORS_FORMAT: &str = "SHARD:OP, several separated by commas";
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Invalid {
@@ -33,6 +36,8 @@ pub fn command(room: &str, query: &str) -> Result<String, Invalid> {
                 return Err(invalid("true or false"));
             }
             ("order", _) => return Err(invalid("arrival or merged")),
+            ("floors", "") => continue,
+            ("floors", _) => floors(&value).ok_or_else(|| invalid(FLOORS_FORMAT))?.to_string(),
             ("as", _) => serde_json::to_string(&value).expect("a string"),
             ("consistency", _) => return Err(invalid("local or linearizable")),
             (name, _) if NUMBERS.contains(&name) => {
@@ -43,6 +48,16 @@ pub fn command(room: &str, query: &str) -> Result<String, Invalid> {
         let _ = write!(command, r#","{name}":{json}"#);
     }
     Ok(command + "}}")
+}
+
+/// The JSON object for the query parameter `floors`.
+pub(crate) fn floors(text: &str) -> Option<Value> {
+    let mut floors = BTreeMap::<u32, u64>::new();
+    for item in text.split(',') {
+        let (shard, op) = item.split_once(':')?;
+        floors.insert(shard.parse().ok()?, op.parse().ok()?);
+    }
+    serde_json::to_value(floors).ok()
 }
 
 #[cfg(test)]
@@ -61,6 +76,13 @@ mod tests {
     }
 
     #[test]
+    fn the_floors_of_all_shards_reach_the_command() {
+        let expected = r#"{"id":1,"history":{"room":"a","floors":{"1":9,"2":3}}}"#;
+        assert_eq!(command("a", "floors=1:9,2:3").as_deref(), Ok(expected));
+        assert_eq!(command("a", "floors="), command("a", ""));
+    }
+
+    #[test]
     fn an_invalid_value_is_refused_by_name() {
         assert_eq!(command("a\"b", ""), Err(Invalid::Room));
         assert!(command("@50a1624a20175c33c9e2890958e3222e", "").is_ok());
@@ -72,6 +94,7 @@ mod tests {
             "from",
             "before=+",
             "floor=",
+            "floors=1",
             "order=x",
         ] {
             let Err(Invalid::Parameter { name, .. }) = command("a", wrong) else {

@@ -3,7 +3,6 @@
 //! Invariant: the body's members are copied verbatim, and only after it was found to be one JSON object. The edge refuses a
 //! member that is given twice, so a body cannot replace what the path says.
 
-use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
 use axum::http::HeaderName;
@@ -13,6 +12,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use tigerchat_core::errors::ErrorCode;
 
+use crate::decode::history::{FLOORS_FORMAT, floors};
 use crate::http::api_error::ApiError;
 use crate::http::call::{acting_user, single_header};
 use crate::schema::Method;
@@ -66,7 +66,7 @@ impl Members {
     pub(super) fn parse(&mut self, name: &str, text: &str) -> Result<(), ApiError> {
         let field = self.method.request.field(name).filter(|field| field.label() != Label::Repeated);
         let (value, expected) = match (name, field.map(|field| field.r#type())) {
-            ("floors", _) => (floors(text), "SHARD:OP, several separated by commas"),
+            ("floors", _) => (floors(text), FLOORS_FORMAT),
             ("floor", _) | (_, Some(Type::Uint64 | Type::Uint32)) => {
                 (text.parse::<u64>().ok().map(Value::from), WHOLE_NUMBER)
             }
@@ -127,15 +127,6 @@ pub(super) fn idempotency_key(request: &Parts) -> Result<Option<&str>, ApiError>
     let key = single_header(&request.headers, &IDEMPOTENCY_KEY)?;
     let key = key.map(|key| key.strip_prefix('"').and_then(|key| key.strip_suffix('"')).unwrap_or(key));
     if key == Some("") { Err(invalid("header Idempotency-Key: expected a value")) } else { Ok(key) }
-}
-
-pub(super) fn floors(text: &str) -> Option<Value> {
-    let mut floors = BTreeMap::<u32, u64>::new();
-    for item in text.split(',') {
-        let (shard, op) = item.split_once(':')?;
-        floors.insert(shard.parse().ok()?, op.parse().ok()?);
-    }
-    serde_json::to_value(floors).ok()
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use tokio_stream::StreamExt as _;
 
 use super::command::{self, Members, invalid};
 use super::cookie;
+use crate::decode::history;
 use crate::http::api_error::ApiError;
 use crate::http::call::{acting_user, single_header};
 use crate::http::routes::Caller;
@@ -96,7 +97,7 @@ fn commands(request: &Parts) -> Result<(Value, Vec<u8>), ApiError> {
             "as" | "floor" => connect[&*name] = value.into(),
             "floors" => {
                 connect["floors"] =
-                    command::floors(&value).ok_or_else(|| invalid("parameter floors: expected SHARD:OP"))?;
+                    history::floors(&value).ok_or_else(|| invalid("parameter floors: expected SHARD:OP"))?;
             }
             _ => {}
         }
