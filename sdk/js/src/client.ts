@@ -110,7 +110,7 @@ export class Client extends Api {
   constructor(options: ClientOptions) {
     super();
     const { verify, store = memoryStore(), outboxLimit = OUTBOX_LIMIT, pipeline = 1, deadlineMs = DEADLINE_MS } = options;
-    this.#tenant = verify === true ? DEFAULT_TENANT : verify ? verify.tenant : undefined;
+    this.#tenant = verify === true ? (options.tenant ?? DEFAULT_TENANT) : verify ? verify.tenant : undefined;
     for (const [name, value] of Object.entries({ outboxLimit, pipeline, deadlineMs, tenant: verify ? this.#tenant : 1 })) {
       if (!(value! >= 1 && value! < 2 ** 31)) throw new ClientError("invalid_argument", `${name} must be a positive number below 2^31`);
     }
@@ -302,11 +302,11 @@ export class Client extends Api {
     await this.call("signal", { room, body });
   }
 
-  /** With `verify`, in a page of a whole room without `current`, each entry is verified whose predecessor is in the page. */
+  /** With `verify`, in a page of a whole room without `current` or `replies: false`, each entry is verified whose predecessor is in the page. */
   override async history(room: string, options: HistoryOptions = {}): Promise<HistoryPage> {
     const page = await super.history(room, options);
     const tenant = this.#tenant;
-    if (tenant !== undefined && !options.current && options.thread === undefined) {
+    if (tenant !== undefined && !options.current && options.replies !== false && options.thread === undefined) {
       const chains = new Map(page.messages.map((event) => [Number(event.seq), event.chain]));
       await Promise.all(page.messages.map((event) => verifyEvent(tenant, room, event, chains.get(Number(event.seq) - 1))));
     }

@@ -31,7 +31,7 @@ export interface ConnectionOptions {
   tenant?: number;
   /** With a server token: the user to connect as. */
   as?: string;
-  /** Verifies hash chains. `true` is for the default tenant; for another, give its id. */
+  /** Verifies hash chains. `true` is for the tenant of the option `tenant`, or else the default one. */
   verify?: boolean | { tenant: number };
   /** Replaces the platform's WebSocket. */
   socket?: OpenSocket;

@@ -28,6 +28,17 @@ function reader(subscription) {
   };
 }
 
+test("a verifying client reads an edited message in a page without replies", async (t) => {
+  const ada = user(t, "ada");
+  await ada.roomCreate("edited");
+  await ada.publish("edited", "first");
+  const { seq } = await ada.publish("edited", "old");
+  await ada.edit("edited", seq, "new");
+
+  const { messages } = await ada.history("edited", { replies: false });
+  assert.deepEqual(messages.map(({ body }) => body), ["first", "new"]);
+});
+
 test("a private room's life, verified", async (t) => {
   const [ada, bob] = [user(t, "ada"), user(t, "bob")];
   await ada.roomCreate("team", { title: "Team 🐯", members: ["bob"] });

@@ -8,7 +8,7 @@ const { chain } = JSON.parse(readFileSync(new URL("../../conformance/vectors.jso
 
 async function subscribed(t, { room = "r", epoch = "1", clientOptions, ...options } = {}) {
   const edge = setUp(t, clientOptions);
-  const socket = await edge.connect();
+  const socket = await edge.connect({}, clientOptions?.tenant);
   const subscribing = edge.client.subscribe(room, options);
   await socket.take("subscribe").reply({ epoch, next: "1" });
   return { ...edge, socket, subscription: await subscribing };
@@ -110,9 +110,9 @@ test("presence is kept from pages, pushes and counts", async (t) => {
   assert.deepEqual([rest.params.after, seen], ["bob", ["live", ["ada", "cy"], ["ada", "bob", "cy"], 5000, ["ada"]]]);
 });
 
-async function verify(t, frames) {
+async function verify(t, frames, clientOptions = { verify: { tenant: chain.tenant } }) {
   const { epoch } = JSON.parse(frames[0]).push.event;
-  const { socket, subscription } = await subscribed(t, { room: chain.room, epoch, clientOptions: { verify: { tenant: chain.tenant } } });
+  const { socket, subscription } = await subscribed(t, { room: chain.room, epoch, clientOptions });
   for (const frame of frames) await socket.frame(frame);
   let verified = 0;
   for await (const { event } of subscription) {
@@ -124,6 +124,10 @@ async function verify(t, frames) {
 
 test("the shared chain vectors verify", async (t) => {
   assert.equal(await verify(t, chain.frames), chain.frames.length);
+});
+
+test("with `verify: true`, the default tenant's chain does not verify for a client of another tenant", async (t) => {
+  await assert.rejects(verify(t, chain.frames, { tenant: 7, verify: true }), { reason: "chain_mismatch" });
 });
 
 for (const [from, to] of [["Hello", "Hellp"], ["1e2", "100"], ['"author":"', '"author":"x'], ['"content":"', '"content":"00']]) {
