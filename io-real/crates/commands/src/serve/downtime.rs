@@ -1,6 +1,7 @@
 //! The check of `node.max_downtime`. A machine that boots with its clock far ahead cannot tell that from a long stop, and
 //! retention would remove all that is too old by the wrong time.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -10,6 +11,7 @@ use tigerchat_core::wire::retention::FOREVER;
 use tigerchat_node::config::Config;
 use tigerchat_node::control::client::{Remote, each};
 use tigerchat_node::control::protocol::{NodeStatus, Request};
+use tigerchat_node::recovery::files;
 use tigerchat_node::retention::Age;
 use tigerchat_runtime::clock;
 use tigerchat_runtime::error::numbered;
@@ -37,10 +39,16 @@ pub(super) fn check(config: &Config, credentials: Option<&Arc<Credentials>>) -> 
     Err(LongDowntime(downtime))
 }
 
-/// An idle replica does not write its data file, but adds a line to the audit log at least once a day.
+/// An idle replica does not write its data file, but adds a line to the audit log at least once a day. If that log is
+/// missing, the data files can only overstate the downtime. A node without either has no messages to lose.
 fn last_run(config: &Config) -> Option<SystemTime> {
-    let files = std::fs::read_dir(config.audit_folder()).ok()?;
-    files.filter_map(|file| file.ok()?.metadata().ok()?.modified().ok()).max()
+    let audit_files = std::fs::read_dir(config.audit_folder()).into_iter().flatten().flatten();
+    let last_audited = audit_files.filter_map(|file| modified(&file.path())).max();
+    last_audited.or_else(|| files::list(config).iter().filter_map(|(path, ..)| modified(path)).max())
+}
+
+fn modified(path: &Path) -> Option<SystemTime> {
+    path.metadata().ok()?.modified().ok()
 }
 
 /// A starting node takes the time of such a peer. Nodes compare their times only within a region.

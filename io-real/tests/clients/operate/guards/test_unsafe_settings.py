@@ -1,6 +1,7 @@
 """The settings with which `init` makes a node refuse mistakes that leak or lose data."""
 
 import os
+import shutil
 import time
 
 import pytest
@@ -107,6 +108,20 @@ def test_after_a_long_stop_a_node_needs_the_clusters_time_or_a_confirmation(tmp_
         site.resume("c")
         site.heals()
         site.expect("one", "two")
+
+
+def test_without_an_audit_log_the_data_files_show_a_long_stop(tmp_path):
+    with Site(tmp_path, "a") as site:
+        site.start()
+
+    data = site["a"].folder / "data"
+    (data / "clock").unlink(missing_ok=True)
+    shutil.rmtree(data / "audit")
+    for file in data.glob("*.tigerchat"):
+        os.utime(file, (time.time() - 365 * DAY,) * 2)
+
+    refusal = refused("serve", "--config", config(site, "a"))
+    assert "12009" in refusal and "365 days ago" in refusal
 
 
 def test_a_node_that_is_added_to_an_earlier_cluster_gets_no_newer_setting(tmp_path):
