@@ -539,8 +539,9 @@ fn check(
     }
     if stopped.chat().ages() {
         eprintln!(
-            "{name}: warning: age-based retention is set, so the new cluster's first command removes the messages that \
-             have expired since the backup (docs/operating/backup.md)"
+            "{name}: warning: age-based retention is set, so the new cluster removes the messages that have expired since \
+             the backup as soon as it starts. To keep a room's history, run `tigerchat export` on this file before \
+             the first start (docs/operating/backup.md)"
         );
     }
     Ok((rooms, stopped.chat().has_ranges()))
