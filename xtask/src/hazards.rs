@@ -1,7 +1,7 @@
 //! The check that ties `docs/internals/hazards.md` to the tests and the planted bugs.
 //!
 //! A test belongs to a hazard by its prefix (`h14_…`), a planted bug by its `Hazard:` header. Every hazard
-//! needs a test unless it is in [`UNTESTED`], and every test and bug must name a listed hazard.
+//! needs a test, and every test and bug must name a listed hazard.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,11 +13,6 @@ const TABLE: &str = "docs/internals/hazards.md";
 
 /// The highest hazard number. Every number up to it needs a row, so a row cannot vanish with its tests.
 const LAST: u32 = 60;
-
-/// Hazards that may lack a test. Their rows must then contain [`COVERED`] or [`NOT_YET`], and a reason.
-const UNTESTED: [&str; 1] = ["H56"];
-const COVERED: &str = "Covered by: ";
-const NOT_YET: &str = "Not yet: ";
 
 pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     if !arguments.is_empty() {
@@ -109,14 +104,8 @@ fn check_row(cells: &[&str], references: &References) -> Option<&'static str> {
     if definition.is_empty() {
         return Some("the definition is empty");
     }
-    if references.tests.iter().any(|(tested, _)| tested == hazard) {
-        return definition.contains(NOT_YET).then_some("has a test, but its row says `Not yet:`");
-    }
-    if !UNTESTED.contains(hazard) {
-        return Some("no test name starts with this number");
-    }
-    let is_explained = definition.contains(COVERED) || definition.contains(NOT_YET);
-    (!is_explained).then_some("has no test, so its row must say `Covered by: …` or `Not yet: …`")
+    let is_tested = references.tests.iter().any(|(tested, _)| tested == hazard);
+    (!is_tested).then_some("no test name starts with this number")
 }
 
 #[cfg(test)]
@@ -138,30 +127,20 @@ mod tests {
     }
 
     #[test]
-    fn a_tested_or_explained_hazard_passes() {
-        for row in ["", "| H56 | a | B. Not yet: later. |", "| H56 | a | B. Covered by: the swarm. |"] {
-            assert_eq!(with_row(row), [""; 0], "{row}");
-        }
+    fn a_tested_hazard_passes() {
+        assert_eq!(with_row(""), [""; 0]);
     }
 
     #[test]
-    fn only_an_exempt_hazard_may_lack_a_test_and_it_needs_a_reason() {
-        for definition in ["B.", "B. Not yet: later.", "B. Covered by: the swarm."] {
-            let expected = format!("{TABLE}:2: H02: no test name starts with this number");
-            assert_eq!(
-                with_row(&format!("| H02 | a | {definition} |")),
-                [expected],
-                "a helper is not a test"
-            );
-        }
-        assert_eq!(with_row("| H56 | a | It is tested. |").len(), 1);
-        assert_eq!(with_row("| H56 | a | B. Not yet: |").len(), 1);
+    fn a_hazard_without_a_test_is_reported() {
+        let expected = format!("{TABLE}:2: H02: no test name starts with this number");
+        assert_eq!(with_row("| H02 | a | B. |"), [expected], "a helper is not a test");
     }
 
     #[test]
-    fn malformed_duplicate_stale_and_missing_rows_are_reported() {
+    fn malformed_duplicate_and_missing_rows_are_reported() {
         assert_eq!(with_row(ROW), [format!("{TABLE}:2: H01: duplicate row")]);
-        for table in ["| H01 | a |", "| H01 | a | |", "| H01 | a | B. Not yet: later. |"] {
+        for table in ["| H01 | a |", "| H01 | a | |"] {
             assert_eq!(check(table, &references(), 1).len(), 1, "{table}");
         }
         assert_eq!(check(ROW, &references(), 2), [format!("{TABLE}: H02 has no row")]);
