@@ -79,7 +79,14 @@ func (a API) Upload(ctx context.Context, room string, file File) (Attachment, er
 		return Attachment{}, fmt.Errorf("tigerchat: reading the file: %w", err)
 	}
 	stored := Attachment{Name: file.Name, Type: cmp.Or(file.Type, unknownType), Size: size, SHA256: hex.EncodeToString(hash.Sum(nil))}
-	sign := func() (SignedURL, error) { return a.UploadURL(ctx, room, stored) }
+
+	// An encrypted file has neither a name nor a type here. The parameter lets an encrypted room refuse a file with only a name.
+	declared := stored
+	if stored.Name != "" && stored.Type == unknownType {
+		declared.Type += "; plain=1"
+	}
+
+	sign := func() (SignedURL, error) { return a.UploadURL(ctx, room, declared) }
 	prepare := func(request *http.Request) {
 		// With a body, a length of zero would mean chunks.
 		if request.ContentLength = size; size > 0 {

@@ -96,6 +96,18 @@ pub struct Upload {
     pub(crate) user_most: U64,
 }
 
+impl Upload {
+    /// The mark is in the id's scope, which a shard of any release overwrites.
+    pub(crate) fn set_plain(&mut self, is_plain: bool) {
+        self.id.scope[0] = is_plain.into();
+    }
+
+    /// Whether the client's request shows that the file is not encrypted.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.id.scope[0] == 1
+    }
+}
+
 /// The edit that takes a file off the message `parent`.
 ///
 /// The edit's body depends on when the edge has read the message. So the command's entry has [`Self::MARK`] and the file's

@@ -102,6 +102,8 @@ pub(crate) struct Rules {
     pub(crate) recorded_stores: bool,
     /// Unused uploads have a limit in bytes, can be cancelled, and end with their user or room.
     pub(crate) tracked_uploads: bool,
+    /// An encrypted room refuses an upload that its edge has marked as plain.
+    pub(crate) refuses_plain_uploads: bool,
     /// A file can be removed from its message, reactions are listed with their users, and erased replies are not counted.
     pub(crate) content: bool,
     /// The commands that repair a shard after a fork are executed. A profile has the time of its last change, and the
@@ -191,6 +193,7 @@ impl Rules {
             raises_edge_limit: release >= 4,
             recorded_stores: release >= 4,
             tracked_uploads: release >= 4,
+            refuses_plain_uploads: release >= 4,
             content: release >= 4,
             repairs: release >= 4,
             accounts: release >= 4,

@@ -234,6 +234,41 @@ fn a_member_cannot_remove_the_file_of_another_user() {
     assert_eq!(sweep(harness, |_| false), ids(&[&own]));
 }
 
+fn file_of_type(room: &str, content_type: &str) -> Value {
+    json!({"room": room, "size": 20, "sha256": "0".repeat(64), "content_type": content_type})
+}
+
+/// Creates the plain room `team` and the encrypted room `secret`. Returns their owner.
+fn plain_and_encrypted_rooms(harness: &mut Harness) -> User {
+    add_store(harness, HOUR);
+    let (mut ada, _) = team(harness);
+    ada.ok(harness, "room_create", json!({"room": "secret", "kind": "private", "encrypted": true}));
+    ada
+}
+
+#[test]
+fn an_encrypted_room_refuses_an_upload_whose_type_shows_a_plain_file() {
+    let harness = &mut harness();
+    let mut ada = plain_and_encrypted_rooms(harness);
+
+    for plain in ["image/png", "application/pdf", "application/octet-stream; plain=1"] {
+        assert_eq!(ada.error(harness, "upload", file_of_type("secret", plain)), "room_encrypted");
+        ada.ok(harness, "upload", file_of_type("team", plain));
+    }
+    for opaque in ["", "application/octet-stream", "Application/Octet-Stream; charset=binary"] {
+        ada.ok(harness, "upload", file_of_type("secret", opaque));
+    }
+}
+
+#[test]
+fn a_shard_of_release_3_ignores_the_mark_of_a_plain_upload() {
+    let harness = &mut harness_of_release(3);
+    let mut ada = plain_and_encrypted_rooms(harness);
+
+    let id = ada.ok(harness, "upload", file_of_type("secret", "image/png"))["attachment"].take();
+    ada.ok(harness, "publish", json!({"room": "secret", "basis": 1, "body": 1, "attachments": [id]}));
+}
+
 /// Sends a file to a new encrypted room. Returns the fields of its removal.
 fn send_encrypted_file(harness: &mut Harness, user: &mut User, room: &Value) -> Value {
     let file = json!({"room": room, "size": 1, "sha256": "0".repeat(64)});

@@ -162,6 +162,19 @@ test("a file that is forwarded to another shard outlives its first room", async 
   assert.equal(await (await download(ada, second, copy)).text(), "original");
 });
 
+test("an encrypted room refuses a file with a name or a type, and takes ciphertext", async (t) => {
+  const ada = connect(t, "demo:ada");
+  await ada.call("room_create", { room: "secret", encrypted: true });
+
+  for (const file of [new File(["secret"], "secrets.env"), new Blob(["secret"], { type: "text/plain" })]) {
+    await assert.rejects(upload(ada, "secret", file), { reason: "room_encrypted" });
+    assert.equal((await upload(ada, "general", file)).type, file.type || "application/octet-stream");
+  }
+
+  // This is how tigerchat-e2ee uploads, also in 0.1.2.
+  await upload(ada, "secret", randomBytes(22), { type: "application/octet-stream" });
+});
+
 test("a cancelled upload and an aborted one cannot be published", async (t) => {
   const ada = connect(t, "demo:ada");
   const file = await upload(ada, "general", new Blob(["text"]));

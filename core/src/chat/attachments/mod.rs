@@ -152,6 +152,10 @@ impl Chat {
         unused_most: Option<u64>,
     ) -> Result<Outcome, Refusal> {
         self.writer(turn, room, user)?;
+        if turn.rules.refuses_plain_uploads && upload.is_plain() && self.details(room).is_encrypted() {
+            return Err(ErrorCode::RoomEncrypted.into());
+        }
+
         let source = &mut Source::fetched();
         let owner = fingerprint(user);
         let size = upload.size.get();

@@ -223,6 +223,8 @@ pub(crate) struct NewUpload {
     pub(crate) sha256: [u8; 32],
     /// In lower case, without parameters.
     pub(crate) content_type: String,
+    /// Whether the media type shows that the file is not encrypted.
+    pub(crate) is_plain: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

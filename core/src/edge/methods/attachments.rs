@@ -65,6 +65,7 @@ impl Call<'_> {
 
         let mut upload = Upload { size: new.size.into(), sha256: new.sha256, ..Upload::default() };
         upload.id.format = PASSIVE_TYPES.iter().position(|it| *it == new.content_type).unwrap_or(0) as u8;
+        upload.set_plain(new.is_plain);
         self.submit_upload(upload, elsewhere)
     }
 

@@ -21,7 +21,7 @@ FILE_SIZE = 1_000
 LIMITS = f"""
 [tenants.default]
 attachment_size = {FILE_SIZE}
-attachment_types = ["image/*"]
+attachment_types = ["image/*", "application/octet-stream"]
 attachment_bytes = {20 * FILE_SIZE}
 attachment_user_bytes = {8 * FILE_SIZE}
 """

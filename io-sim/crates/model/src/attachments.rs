@@ -13,12 +13,14 @@ use crate::{Setup, Verdict, require};
 
 const UNKNOWN: &str = "attachment_unknown";
 const EXCEEDED: &str = "quota_exceeded";
+/// The default media type, and that of an encrypted file.
+pub(crate) const OPAQUE: &str = "application/octet-stream";
 
 /// A tenant's settings for attachments.
 #[derive(Clone, Copy, Debug)]
 pub struct AttachmentRules {
     pub size: u64,
-    /// The start of the media types that are allowed.
+    /// The start of the media types that are allowed besides `application/octet-stream`.
     pub types: &'static str,
     pub tenant_bytes: u64,
     pub user_bytes: u64,
@@ -52,8 +54,21 @@ pub(crate) fn check_request(call: &Call, setup: &Setup, refusals: &mut Refusals)
     );
     let Some(rules) = setup.attachments.filter(|_| call.method == "upload") else { return };
     refusals.when(call.members.number("size") > rules.size, "attachment_too_large");
-    let content_type = call.members["content_type"].as_str().unwrap_or("application/octet-stream");
-    refusals.when(!content_type.to_lowercase().starts_with(rules.types), "attachment_type_refused");
+    let is_allowed = [rules.types, OPAQUE].iter().any(|start| content_type(call).starts_with(start));
+    refusals.when(!is_allowed, "attachment_type_refused");
+}
+
+fn content_type(call: &Call) -> String {
+    call.members["content_type"].as_str().unwrap_or(OPAQUE).to_lowercase()
+}
+
+/// From release 4, an encrypted room refuses an upload whose type shows a plain file.
+pub(crate) fn check_encrypted(state: &State, room: &Room, write: Write<'_>, refusals: &mut Refusals) {
+    let is_plain = write.call.method == "upload" && content_type(write.call) != OPAQUE;
+    if is_plain && room.is_encrypted {
+        refusals.perhaps(true, "room_encrypted");
+        refusals.when(state.op > write.setup.release_3_through, "room_encrypted");
+    }
 }
 
 /// Whether a message that history surely serves names the upload.

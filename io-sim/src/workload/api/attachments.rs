@@ -178,7 +178,7 @@ impl Store {
         (limits.size, limits.tenant_bytes, limits.user_bytes) = (size, tenant_bytes, user_bytes);
         limits.user_unused_bytes = self.unused_bytes;
         limits.user_total_bytes = self.unused_bytes.map(|_| user_bytes);
-        limits.types.push(format!("{types}*"));
+        limits.types = vec![format!("{types}*"), "application/octet-stream".into()];
         (settings.url_lifetime, settings.unused, settings.sweep) =
             (URL_LIFETIME, unused, Duration::from_millis(500));
         let limits_of =

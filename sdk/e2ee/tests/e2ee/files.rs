@@ -10,6 +10,18 @@ use crate::client::open;
 use crate::server::Server;
 
 #[tokio::test]
+async fn an_encrypted_room_refuses_a_plain_file() {
+    let server = Server::start();
+    let (client, ada) = open(&server, "ada").await;
+    ada.create_room("team", &[]).await.unwrap();
+
+    for file in [NewFile::new("secrets.env", "", "secret"), NewFile::new("", "text/plain", "secret")] {
+        let error = client.upload("team", file).await.unwrap_err();
+        assert_eq!(error.code(), Some(ErrorCode::RoomEncrypted));
+    }
+}
+
+#[tokio::test]
 async fn a_member_reads_a_file_and_the_vector_and_the_store_has_only_ciphertext() {
     let server = Server::start();
     let ((other, bob), (client, ada)) = (open(&server, "bob").await, open(&server, "ada").await);

@@ -11,6 +11,19 @@ import (
 	"tigerchat"
 )
 
+func TestAnEncryptedRoomRefusesAPlainFile(t *testing.T) {
+	scenario(t, func(ctx context.Context, room string) {
+		ada := dial(ctx, t, as("ada"))
+		equal(t, ada.Call(ctx, "room_create", map[string]any{"room": room, "encrypted": true}, nil))(nil)
+
+		for _, file := range []tigerchat.File{{Name: "secrets.env"}, {Type: "text/plain"}} {
+			file.Content = strings.NewReader("secret")
+			_, err := ada.Upload(ctx, room, file)
+			equal(t, errors.Is(err, tigerchat.ErrRoomEncrypted))(true)
+		}
+	})
+}
+
 func TestAttachments(t *testing.T) {
 	scenario(t, func(ctx context.Context, room string) {
 		ada, bob := dial(ctx, t, as("ada")), dial(ctx, t, as("bob"))

@@ -54,7 +54,9 @@ async function store(client: Caller, room: string, blob: Blob, options: UploadOp
   const { size } = blob;
   const type = options.type || blob.type || UNKNOWN_TYPE;
   const sha256 = await digest(blob);
-  const sign = () => client.call("upload", { room, size, sha256, content_type: type }, { signal });
+  // An encrypted file has neither a name nor a type here. The parameter lets an encrypted room refuse a file with only a name.
+  const declared = name && type === UNKNOWN_TYPE ? `${type}; plain=1` : type;
+  const sign = () => client.call("upload", { room, size, sha256, content_type: declared }, { signal });
   // Without a type, the request gets no header that was not signed.
   const { attachment } = await fill(client, room, sign, (renew) => put(renew, blob.slice(), options));
   return { id: attachment, name, type, size, sha256 };

@@ -19,6 +19,8 @@ use crate::{Attachment, Client, Commands, Error, Failure, Hex, Pending, Result, 
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 const PAUSES_MAX: Duration = Duration::from_secs(60);
 const PUT_RESPONSE_MAX: u64 = 64 << 10;
+/// The parameter lets an encrypted room refuse the file.
+const UNKNOWN_PLAIN_TYPE: &str = "application/octet-stream; plain=1";
 
 /// The input of [`Client::upload`].
 #[derive(Clone)]
@@ -78,7 +80,10 @@ impl Client {
         let content_type = if content_type.is_empty() { UNKNOWN_TYPE.into() } else { content_type };
         let size = content.len() as u64;
 
-        let sign = || self.upload_url(room, size, &sha256, &content_type);
+        // An encrypted file has neither a name nor a type here.
+        let has_only_name = !name.is_empty() && content_type == UNKNOWN_TYPE;
+        let declared = if has_only_name { UNKNOWN_PLAIN_TYPE } else { &content_type };
+        let sign = || self.upload_url(room, size, &sha256, declared);
         let request = Request::Put { content, on_progress };
         let (target, _) = self.transfer(room, sign().await?, &sign, request).await?;
         let id = target.attachment;

@@ -15,6 +15,10 @@ use crate::wire::hex;
 
 const TYPE_MAX: usize = 255;
 const NAME_MAX: usize = 1024;
+/// The default media type, and that of every encrypted file.
+const OPAQUE_TYPE: &str = "application/octet-stream";
+/// The parameter of a media type by which a client states that it has not encrypted the file.
+const PLAIN_PARAMETER: &str = "plain=1";
 
 fn attachment(members: &dyn Arguments<'_>) -> Result<AttachmentId, Refusal> {
     AttachmentId::parse(&members.required_text("attachment")?)
@@ -37,7 +41,7 @@ pub(crate) fn upload<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     hex::decode_into(&members.required_text("sha256")?, &mut sha256)
         .ok_or(Refusal::of_member("sha256", "must be 64 hexadecimal digits"))?;
     let given = members.text("content_type")?.filter(|it| !it.is_empty());
-    let given = given.as_deref().unwrap_or("application/octet-stream");
+    let given = given.as_deref().unwrap_or(OPAQUE_TYPE);
     let essence = given.split(';').next().unwrap_or_default().trim_ascii();
     let is_token = |part: &str| {
         !part.is_empty() && part.bytes().all(|it| it.is_ascii_alphanumeric() || b"!#$&-^_.+".contains(&it))
@@ -45,7 +49,11 @@ pub(crate) fn upload<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {
     if given.len() > TYPE_MAX || !essence.split_once('/').is_some_and(|it| is_token(it.0) && is_token(it.1)) {
         return Err(Refusal::of_member("content_type", "must be a media type, such as image/png"));
     }
-    Ok(Request::Upload(NewUpload { size, sha256, content_type: essence.to_ascii_lowercase() }.into()))
+
+    let content_type = essence.to_ascii_lowercase();
+    let is_plain =
+        content_type != OPAQUE_TYPE || given.split(';').any(|it| it.trim_ascii() == PLAIN_PARAMETER);
+    Ok(Request::Upload(NewUpload { size, sha256, content_type, is_plain }.into()))
 }
 
 pub(crate) fn upload_cancel<'a>(members: &dyn Arguments<'a>) -> Valid<'a> {

@@ -3,10 +3,13 @@
 use serde_json::{Value, json};
 
 use super::{Context, EMOJIS, Generator};
+use crate::attachments::OPAQUE;
 use crate::call::Call;
 use crate::state::Room;
 
 const TYPES: [&str; 4] = ["image/png", "image/svg+xml", "IMAGE/JPEG; q=1", "text/html"];
+/// An encrypted room refuses these.
+const PLAIN_TYPES: [&str; 3] = ["image/png", "image/svg+xml", "application/octet-stream; plain=1"];
 
 impl Generator {
     pub(super) fn of_attachments(
@@ -22,6 +25,10 @@ impl Generator {
                 Some(json!(if self.percent(4) { most + 1 } else { most / 4 * self.below(5) }))
             }
             ("upload", "sha256") => Some(format!("{:064x}", self.below(u64::MAX)).into()),
+            ("upload", "content_type") if room.is_encrypted => {
+                let content_type = if self.percent(70) { OPAQUE } else { self.pick(&PLAIN_TYPES) };
+                Some(content_type.into())
+            }
             ("upload", "content_type") => {
                 let allowed = if self.percent(85) { &TYPES[..3] } else { &TYPES[..] };
                 self.percent(97).then(|| self.pick(allowed).into())

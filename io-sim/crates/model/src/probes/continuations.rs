@@ -25,6 +25,9 @@ pub(super) fn choose(setup: &Setup, state: &State, generator: &mut Generator) ->
         if let Some((rules, upload)) = setup.attachments.zip(attached) {
             let mut fields = rules.largest_upload();
             fields["room"] = json!(name);
+            if room.is_encrypted {
+                fields["content_type"] = json!(crate::attachments::OPAQUE);
+            }
             all.push(vec![call_as(&upload.owner, "upload", fields)]);
         }
     }

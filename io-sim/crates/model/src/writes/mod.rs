@@ -218,6 +218,7 @@ fn refusals(state: &State, write: Write<'_>) -> Refusals {
             let was_edited = || room.children(call.members.number("seq"), EDIT).next().is_some();
             refusals.perhaps(write.setup.upgrades && call.method == "edit" && was_edited(), "message_limit");
             global::check_peer_releases(room, call, write.setup, &mut refusals);
+            attachments::check_encrypted(state, room, write, &mut refusals);
             refusals
         }
     };
