@@ -17,7 +17,10 @@ const HEAD: &str = "\
 
 # Errors
 
-Every error that a client or an operator can see. A number never changes its meaning, so match on the number or the
+The errors of the server and its commands. The [Matrix bridge](matrix.md#errors) and the
+[encryption package](../clients/encryption.md#limits-and-errors) have their own.
+
+A number never changes its meaning, so match on the number or the
 name, not on the text. *Temporary* means that the same command may succeed later without a change by the caller.
 ";
 

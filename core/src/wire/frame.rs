@@ -128,7 +128,7 @@ pub struct FrameHeader {
     pub release: U32,
     pub sender: U64,
     pub receiver: U64,
-    /// 1 replica, 2 edge.
+    /// 1 replica, 2 edge, 3 replica of another shard during a split.
     pub sender_kind: u8,
     pub receiver_kind: u8,
     pub command: u8,

@@ -71,7 +71,7 @@ pub(crate) enum CtlCommand {
     /// Start the node with an empty disk, before or after this command. No configuration has to change. An interrupted
     /// replacement continues when the command is repeated.
     Replace(ReplaceNode),
-    /// Bring back shards that have lost their quorum, from the survivors or from a backup.
+    /// Brings back shards that have lost their quorum, from the survivors or from a backup.
     Recover(super::recover::Recover),
     /// Repeats the erasures, bans and other restrictions that a recovery or a promotion has lost, from the files that it left behind.
     ///

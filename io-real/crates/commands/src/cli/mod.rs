@@ -253,7 +253,7 @@ pub(crate) struct Format {
     /// Do not encrypt the data file. Implied by `--size dev` if there is no key.
     #[arg(long, conflicts_with = "key")]
     pub unsealed: bool,
-    /// The size preset, which cannot be changed later. A fixed part is allocated at once; the rest grows with history.
+    /// The preset for the first sizes; `capacity` raises some later. A fixed part is allocated at once; the rest grows with history.
     #[arg(long, value_enum, default_value_t = Size::Standard)]
     pub size: Size,
     /// Print one JSON object.

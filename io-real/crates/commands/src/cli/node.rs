@@ -28,7 +28,7 @@ pub(crate) struct Init {
     /// A node with an edge only.
     #[arg(long = "edge", value_name = "NAME=HOST")]
     pub edges: Vec<NamedHost>,
-    /// The sizes of the data files. They cannot be changed later.
+    /// The first sizes of the data files. Most tables grow later, but the log's size and the file's limit are fixed.
     #[arg(long, value_enum, default_value_t = Size::Standard)]
     pub size: Size,
     /// The preset for timeouts: `wan` is for round trips of up to 150 ms.

@@ -1,7 +1,7 @@
 //! The memory and disk space that a shard's limits require.
 //!
 //! Invariant: limits that could not be served at full load are refused before the file exists, because they can
-//! never be changed.
+//! never be lowered.
 
 mod memory_limit;
 

@@ -19,17 +19,17 @@ pub struct FormatLimits {
     /// The maximum age of messages: 30s, 15m, 12h, 90d, 8w, or `forever`. `tigerchat retention set` overrides it.
     #[arg(long, value_name = "AGE", default_value = "forever")]
     pub(crate) retain_age: Age,
-    /// Maximum number of threads with replies; 0 disables threads [default: depends on --size].
+    /// The limit on threads before shard release 3. Later releases have none [default: depends on --size].
     #[arg(long, value_name = "NUMBER")]
     pub threads: Option<u32>,
-    /// Maximum number of rooms, at up to 1 KiB of memory each [default: 100000; 4096 with `--size dev`].
+    /// Initial capacity for rooms, at up to 1 KiB of memory each [default: 100000; 4096 with `--size dev`].
     #[arg(long, value_name = "NUMBER")]
     pub rooms: Option<u32>,
     /// How many of the newest idempotency keys are kept to recognize retries, for at most a day, at up to 0.75 KiB of
     /// memory each [default: 262144; 32768 with `--size dev`].
     #[arg(long, value_name = "NUMBER")]
     pub keys: Option<u32>,
-    /// Maximum number of presence entries (one per user, room and edge), at up to 0.33 KiB of memory each
+    /// Initial capacity for presence entries (one per user, room and edge), at up to 0.33 KiB of memory each
     /// [default: 65536; 8192 with `--size dev`].
     #[arg(long, value_name = "NUMBER")]
     pub present: Option<u32>,

@@ -54,7 +54,7 @@ const TENANTS_PAGE: &str = "\
 # Tenant settings
 
 These tables belong in the [configuration](configuration.md). They are read from the file only, and SIGHUP reloads them. A key
-inherits the settings of the last section from its tenant. [Tenants and token keys](../operating/tenants.md) has examples.
+inherits the settings that can be [in either table](#in-either-table) from its tenant. [Tenants and token keys](../operating/tenants.md) has examples.
 Edges [compare](../operating/configuration-checks.md#settings-that-differ) the settings that are marked ≡.
 ";
 
