@@ -52,6 +52,9 @@ const SILENT: Duration = Duration::from_secs(1);
 /// How long to wait for other replies after a primary has answered, because a deposed primary may not know it yet.
 const OTHERS: Duration = Duration::from_millis(50);
 
+/// A replica, with its answer or the reason why it has given none.
+type Replied = (ReplicaId, Result<Answer, LinkError>);
+
 /// One replica's report on the members.
 #[derive(Debug)]
 struct Answer {
@@ -292,9 +295,14 @@ impl Operator {
             });
         }
         drop(sender);
+        self.best_answer(&mut |timeout| answers.recv_timeout(timeout).ok())
+    }
+
+    /// `receive` waits for the next reply, at most for the given time.
+    fn best_answer(&mut self, receive: &mut dyn FnMut(Duration) -> Option<Replied>) -> Option<Answer> {
         self.failures.clear();
         let (mut best, mut end): (Option<Answer>, _) = (None, Instant::now() + 3 * IO);
-        while let Ok((id, answer)) = answers.recv_timeout(end.saturating_duration_since(Instant::now())) {
+        while let Some((id, answer)) = receive(end.saturating_duration_since(Instant::now())) {
             let Ok(answer) = answer.map_err(|error| self.failures.insert(id, error)) else { continue };
             self.cluster.learn(&answer.members);
             if answer.is_primary {

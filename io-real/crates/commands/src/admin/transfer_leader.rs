@@ -281,9 +281,18 @@ mod tests {
         let mute = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
         let target = Target::unnamed(replica_address(3), mute.local_addr().expect("bound"));
         operator.cluster.replicas.insert(ReplicaId(3), target);
-        let began = Instant::now();
-        assert!(operator.current().expect("an answer").is_primary);
-        assert!(began.elapsed() < super::super::IO, "{:?}", began.elapsed());
+        let answer = operator.current().expect("an answer");
+        assert!(answer.is_primary);
+
+        // A slow machine can only shorten the wait that the operator asks for.
+        let mut reply = Some((answer.by, Ok(answer)));
+        let mut waits = Vec::new();
+        let best = operator.best_answer(&mut |timeout| {
+            waits.push(timeout);
+            reply.take()
+        });
+        assert!(best.is_some_and(|it| it.is_primary));
+        assert!(matches!(waits[..], [_, wait] if wait <= super::super::OTHERS), "{waits:?}");
     }
 
     #[test]
