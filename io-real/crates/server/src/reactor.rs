@@ -16,7 +16,7 @@ use tigerchat_core::directory::health::{EdgeState, NodeView};
 use tigerchat_core::edge::{Edge, TokenEntry};
 use tigerchat_core::io::Fatal;
 use tigerchat_core::node::{Node, NodeEvent};
-use tigerchat_core::types::{Now, TenantId};
+use tigerchat_core::types::{Now, ReplicaId, TenantId};
 use tigerchat_gateway as gateway;
 use tigerchat_gateway::Listeners;
 use tigerchat_node::admin::SharedReport;
@@ -78,6 +78,7 @@ pub struct Nodes {
 struct Pending {
     nodes: Option<Nodes>,
     reload: Option<Reload>,
+    replicas: Option<Vec<ReplicaId>>,
     /// The reload comes from the files, and not only from the directory.
     is_signalled: bool,
 }
@@ -95,7 +96,10 @@ impl Handle {
     }
 
     pub fn reload(&self, mut reload: Reload) {
-        *self.pending() = Pending { nodes: reload.nodes.take(), reload: Some(reload), is_signalled: true };
+        let mut pending = self.pending();
+        pending.nodes = reload.nodes.take();
+        pending.reload = Some(reload);
+        pending.is_signalled = true;
         let _ = self.waker.wake();
     }
 
@@ -108,6 +112,12 @@ impl Handle {
 
     pub fn set_nodes(&self, nodes: Nodes) {
         self.pending().nodes = Some(nodes);
+        let _ = self.waker.wake();
+    }
+
+    /// Gives an edge without a directory the replicas of a changed configuration.
+    pub fn set_replicas(&self, replicas: Vec<ReplicaId>) {
+        self.pending().replicas = Some(replicas);
         let _ = self.waker.wake();
     }
 
@@ -314,7 +324,7 @@ impl Reactor {
     }
 
     fn apply_reload(&mut self) {
-        let Pending { nodes, reload, is_signalled } = std::mem::take(&mut *self.handle.pending());
+        let Pending { nodes, reload, replicas, is_signalled } = std::mem::take(&mut *self.handle.pending());
         if let Some(Nodes { credentials, targets, founding: (nodes, tenants), profile }) = nodes {
             self.set_receipt_key(credentials.clone());
             self.outside.peers.reconfigure(credentials, targets);
@@ -323,6 +333,13 @@ impl Reactor {
                 agent.set_profile(profile);
             }
         }
+        if let Some(replicas) = replicas
+            && let Some(mut front) = self.change_front()
+        {
+            let (edge, now) = front.edge_mut();
+            edge.set_replicas(now, &replicas);
+        }
+
         let Some(Reload { tokens, edge: options, .. }) = reload else { return };
         let count = self.outside.front.as_ref().map(|_| tokens.len());
         if let Some(mut front) = self.change_front() {

@@ -192,7 +192,7 @@ fn start(
         let plan = EdgePlan {
             cluster: config.cluster,
             id: nonce.edge_id(&node.name),
-            replicas: config.nodes.iter().filter_map(|node| node.replica).collect(),
+            replicas: config.replicas(),
             tokens,
             demo: false,
             listeners: Listeners { http, line, line_tls, http3 },

@@ -187,6 +187,11 @@ impl Live {
         if !pending.is_empty() {
             warn!("these changes take effect at the next start: {}", pending.join(", "));
         }
+
+        // An unchanged list may be older than the members that the edge has learned.
+        if config.replicas() != self.config.replicas() {
+            self.handle.set_replicas(config.replicas());
+        }
         let nodes = Some(self.apply(config, credentials));
         self.handle.reload(Reload { nodes, tokens: tokens.clone(), edge });
         self.publish(&directory, None);

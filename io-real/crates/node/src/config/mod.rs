@@ -179,6 +179,10 @@ impl Config {
         self.nodes.iter().filter(|node| node.name != self.node.name).filter_map(Node::target).collect()
     }
 
+    pub fn replicas(&self) -> Vec<ReplicaId> {
+        self.nodes.iter().filter_map(|node| node.replica).collect()
+    }
+
     /// The lowest replica id above all that the configuration knows of.
     pub fn next_replica(&self) -> u16 {
         let above = self.nodes.iter().filter_map(|node| Some(node.replica?.0.saturating_add(1)));

@@ -267,7 +267,7 @@ impl Control {
         let (for_links, targets) = (Some(Arc::clone(&credentials)), config.targets());
         tracing::info!(ids = ?config.assigned, "replica ids changed");
         let (nodes, tenants) = config.founding();
-        let replicas: Vec<_> = config.nodes.iter().filter_map(|node| node.replica).collect();
+        let replicas = config.replicas();
         self.reconfigure(config, credentials);
         self.on_loop(move |turn| {
             turn.peers.reconfigure(for_links, targets);
