@@ -3,9 +3,9 @@
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ClusterId, ReplicaId};
 use tigerchat_node::backup::archive::{Archive, has_many_shards};
-use tigerchat_node::backup::cluster;
 use tigerchat_node::backup::restore::{Backup, Invalid, invalid};
 use tigerchat_node::backup::trust::Trust;
+use tigerchat_node::backup::{cluster, marker};
 use tigerchat_node::config::{Config, Overrides};
 use tigerchat_node::data_file;
 use tigerchat_runtime::crypto::entropy;
@@ -15,7 +15,15 @@ use tigerchat_runtime::input::parse;
 use super::store::{self, Wanted};
 use crate::cli::Restore;
 
+pub(crate) const WEBHOOKS_NOTE: &str = "note: a restored cluster holds its webhooks. If it replaces the original, set edge.webhooks = \"send\" on each edge";
+
 pub(crate) fn run(args: &Restore) -> Result<(), Failure> {
+    write_files(args)?;
+    eprintln!("{WEBHOOKS_NOTE}");
+    Ok(())
+}
+
+fn write_files(args: &Restore) -> Result<(), Failure> {
     let local = store::fetch(&args.from, Wanted::SignedBy(args.keys.signed_by.as_ref()))?;
     let from = &local.path;
     let (is_of_cluster, trust) = (has_many_shards(from), Trust::new(&args.keys, args.key.clone()));
@@ -31,12 +39,13 @@ pub(crate) fn run(args: &Restore) -> Result<(), Failure> {
         };
         let backup = Backup::open(from, &trust, None)?;
         let key = data_file::key_for(&backup.superblock().config, args.key.as_deref(), args.unsealed)?;
-        let draft = backup.draft(Some((cluster, ReplicaId(replica))), key.as_ref(), out)?;
+        let draft = backup.draft(Some((cluster, ReplicaId(replica))), key.as_ref(), out.clone())?;
         if let Some(others) = backup.other_shards(draft.has_ranges) {
             eprintln!(
                 "warning: this is one shard of a cluster, without {others}: the file can be read, but is no whole cluster"
             );
         }
+        marker::write(out.parent().expect("it names a file"), cluster)?;
         return draft.finish();
     };
     let config = Config::load(path, &Overrides::from_process(Vec::new()))?;

@@ -15,6 +15,7 @@ use tigerchat_runtime::error::Failure;
 use super::template::Shared;
 use super::tenants::Tenants;
 use super::{InitError, OPERATOR};
+use crate::backup::restore::WEBHOOKS_NOTE;
 use crate::backup::store;
 use crate::cli;
 use crate::ctl::reconcile::result_line;
@@ -58,16 +59,12 @@ impl Source {
         Ok(Some(Self { archive, _local: local, operator, args: cli::Init { size, shards, ..args.clone() } }))
     }
 
-    /// Takes over the old operator's tenants and sizes, and leaves it to the operator whether webhooks are sent.
+    /// Takes over the old operator's tenants and sizes, and shows the hold of webhooks in the edges' files.
     pub(crate) fn carry_over(&self, shared: &mut Shared) -> Result<(), InitError> {
         shared.refuses_unsafe =
             self.operator.as_ref().is_none_or(|old| old.values.parsed("node.refuse_unsafe"));
         if shared.refuses_unsafe {
-            shared.settings.insert("edge.webhooks", "undecided".into());
-        } else {
-            eprintln!(
-                "warning: if this is a test copy, set edge.webhooks = \"hold\" on each edge before it starts"
-            );
+            shared.settings.insert("edge.webhooks", "hold".into());
         }
 
         let Some(old) = &self.operator else { return Ok(()) };
@@ -101,6 +98,7 @@ impl Source {
                  one. Add the others to {OPERATOR}/{FILE_NAME} and to each node"
             );
         }
+        eprintln!("{WEBHOOKS_NOTE}");
         println!();
         Ok(())
     }

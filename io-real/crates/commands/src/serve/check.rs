@@ -108,7 +108,7 @@ fn print_advice(config: &Config) {
             println!("  advice     set {name} = {value} under [node]: without it, {risk}");
         }
     }
-    for hazard in hazards::all(config) {
+    for hazard in hazards::all(config).into_iter().chain(hazards::held_webhooks(config)) {
         println!("  warning    {}: {}", hazard.text, hazard.remedy);
     }
     let keys = config.tenants.iter().flat_map(|tenant| &tenant.keys);

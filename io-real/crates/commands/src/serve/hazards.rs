@@ -53,13 +53,17 @@ pub(super) fn advice(config: &Config) -> Vec<Fact> {
     };
     let mut facts: Vec<Fact> = reported.take(REPORTED_MAX).map(fact).collect();
 
-    if config.holds_webhooks() {
-        facts.push(Fact::Advice {
-            text: format!("node {} holds its webhooks", config.node.name),
-            remedy: "unless this cluster is a test copy, set edge.webhooks = \"send\"".into(),
-        });
+    if let Some(Hazard { text, remedy, .. }) = held_webhooks(config) {
+        facts.push(Fact::Advice { text, remedy });
     }
     facts
+}
+
+/// A hold is never refused, and is always reported.
+pub(super) fn held_webhooks(config: &Config) -> Option<Hazard> {
+    let text = format!("node {} holds its webhooks", config.node.name);
+    let remedy = "unless this cluster is a test copy, set edge.webhooks = \"send\" and send SIGHUP";
+    config.holds_webhooks().then(|| Hazard::new(&text, remedy))
 }
 
 pub(super) fn all(config: &Config) -> Vec<Hazard> {

@@ -19,6 +19,7 @@ use tigerchat_gateway::Listeners;
 use tigerchat_node::admin::{self, Report, SharedReport};
 use tigerchat_node::config::{Config, Overrides};
 use tigerchat_node::control::Control;
+use tigerchat_node::control::client::learn_restore;
 use tigerchat_node::control::configuration::check_tenants;
 use tigerchat_node::data_file::superblock_of;
 use tigerchat_node::logging;
@@ -49,6 +50,9 @@ pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
     logging::start(config.values.choice("log.level"), config.values.choice("log.format"));
     require_node(&config)?;
     let log = agent::find_directory(&mut config, &overrides)?;
+    let unlisted = config.unlisted_credentials(&overrides)?;
+    learn_restore(&mut config, unlisted.as_ref());
+
     let loaded = Loaded::new(config.clone(), &overrides, &Keyring::default()).map_err(exit::BadFile)?;
     let credentials = loaded.credentials.clone();
     let known = Arc::clone(

@@ -16,6 +16,7 @@ use tigerchat_node::config::tenant_names::TenantNames;
 use tigerchat_node::config::tenants::Tenant;
 use tigerchat_node::config::{Config, Overrides};
 use tigerchat_node::control::Control;
+use tigerchat_node::control::client::learn_restore;
 use tigerchat_node::control::configuration::{InForce, check_tenants, tenant_records};
 use tigerchat_node::control::on_loop::Filter;
 use tigerchat_node::edge_options::EdgeOptions;
@@ -33,6 +34,8 @@ use super::hazards;
 
 /// The pause before nodes that have not answered are asked for their tenants again. It doubles between these.
 const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
+/// The longest such pause while the edge does not know whether it must hold its webhooks.
+const ASK_IF_RESTORED: Duration = Duration::from_secs(1);
 
 /// A configuration with the files that SIGHUP reads again.
 #[derive(Debug)]
@@ -70,6 +73,10 @@ impl Loaded {
             config.add_store_and_search(edge)?;
             edge.gateway.quic_key = credentials.as_ref().map(|it| it.signer.derive("QUIC"));
         }
+        if let Some(hold) = hazards::held_webhooks(&config) {
+            warn!("{}: {}", hold.text, hold.remedy);
+        }
+
         let compared = Compared::of_tenants(&config, &tokens)?;
         Ok(Self { config, credentials, tokens, edge, certificate: None, compared })
     }
@@ -144,8 +151,12 @@ impl Live {
                 match changes.recv_timeout(pause) {
                     Ok(()) => locked(&follower).adopt(),
                     Err(RecvTimeoutError::Timeout) => {
-                        pause = ASK_AGAIN.1.min(pause * 2);
-                        locked(&follower).ask_for_records();
+                        let mut live = locked(&follower);
+                        live.ask_other_nodes();
+
+                        let longest =
+                            if live.config.must_ask_if_restored() { ASK_IF_RESTORED } else { ASK_AGAIN.1 };
+                        pause = longest.min(pause * 2);
                     }
                     Err(RecvTimeoutError::Disconnected) => return,
                 }
@@ -171,6 +182,9 @@ impl Live {
         config.assign(&ids.unwrap_or_default())?;
         let directory = self.directory();
         config.adopt(&directory);
+        config.is_restored = config.is_restored.or(self.config.is_restored);
+        learn_restore(&mut config, self.credentials.as_ref());
+
         let loaded = Loaded::new(config, &self.overrides, &self.keyring)?;
         let pending = self.started.check_reload(&loaded.config)?;
         self.config.check_same_store(&loaded.config)?;
@@ -244,10 +258,12 @@ impl Live {
         }
     }
 
-    fn ask_for_records(&mut self) {
+    fn ask_other_nodes(&mut self) {
         if !self.has_all_records {
             (self.records, self.has_all_records) =
                 tenant_records(&self.config, self.credentials.as_ref(), &self.directory());
+            self.adopt();
+        } else if self.config.must_ask_if_restored() {
             self.adopt();
         }
     }
@@ -264,6 +280,8 @@ impl Live {
         disputes.retain(|(id, _)| !config.disputed.contains(id));
         config.disputed.extend(disputes.iter().map(|(id, _)| *id));
         config.adopt(&directory);
+        learn_restore(&mut config, self.credentials.as_ref());
+
         let problem = self.apply_adopted(config).err().map(|error| {
             format!("it cannot apply the cluster's tenants ({error}): correct that, and send SIGHUP")
         });
@@ -287,11 +305,12 @@ impl Live {
         let has_other_nodes = config.nodes.iter().map(gist).ne(self.config.nodes.iter().map(gist));
         let [old, new] =
             [&self.config, &config].map(|it| it.tenants.iter().filter(|it| it.is_served()).map(Tenant::gist));
-        let has_other_tenants = old.ne(new);
+        let has_other_tenants = old.ne(new) || config.holds_webhooks() != self.config.holds_webhooks();
         if has_other_nodes {
             let names: Vec<&str> = config.nodes.iter().map(|node| node.name.as_str()).collect();
             info!(nodes = ?names, "the directory has changed the trusted nodes");
         } else if !has_other_tenants && config.withdrawn == self.config.withdrawn {
+            self.config.is_restored = config.is_restored;
             return Ok(());
         }
         let load = || -> Result<Loaded, Failure> {
@@ -302,6 +321,7 @@ impl Live {
         let loaded = has_other_tenants.then(load).transpose();
         if loaded.is_err() {
             config.tenants.clone_from(&self.config.tenants);
+            config.is_restored = self.config.is_restored;
         }
         self.started.tenants.clone_from(&config.tenants);
         let credentials = self.credentials.as_ref().map(|old| config.renew(old));

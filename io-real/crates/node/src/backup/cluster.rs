@@ -18,7 +18,7 @@ use tigerchat_runtime::error::{Failure, cannot, joined, numbered};
 
 use super::archive::{Archive, ArchiveError};
 use super::restore::{Backup, Draft};
-use super::{SIGNATURE, SUMS};
+use super::{SIGNATURE, SUMS, marker};
 use crate::config::Config;
 use crate::config::nodes::Node;
 use crate::data_file;
@@ -110,6 +110,7 @@ fn restore_node(config: &Config, old: &Directory, backups: &[(ShardId, Backup)])
         }
     }
     let count = drafts.len();
+    marker::write(&folder, config.cluster)?;
     drafts.into_iter().try_for_each(Draft::finish)?;
     for (path, shard) in empty {
         data_file::format(&path, &shard, config.founders()?, key.as_ref())?;

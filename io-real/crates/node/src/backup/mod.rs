@@ -3,6 +3,7 @@
 pub mod archive;
 pub mod cluster;
 pub mod manifest;
+pub mod marker;
 pub mod record_file;
 pub mod restore;
 pub mod stream;

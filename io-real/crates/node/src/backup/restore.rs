@@ -36,7 +36,7 @@ use zerocopy::FromBytes as _;
 use crate::backup::manifest::About;
 use crate::backup::record_file::{self, RecordError};
 use crate::backup::trust::Trust;
-use crate::backup::{OTHER_SHARDS, PARTS, SEALED_VERSION, SUMS, VERSION, digest_of, sums_of};
+use crate::backup::{OTHER_SHARDS, PARTS, SEALED_VERSION, SUMS, VERSION, digest_of, marker, sums_of};
 use crate::config::Config;
 use crate::data_file::{self, UnfitSizes};
 use crate::export::{RoomError, verify_rooms};
@@ -284,6 +284,7 @@ impl Backup {
         disk::create_private_folder(&folder).map_err(cannot("create", &folder))?;
         let draft = self.draft(Some((config.cluster, replica)), key.as_ref(), config.data_file(replica))?;
         require_complete(draft.has_ranges)?;
+        marker::write(&folder, config.cluster)?;
         draft.finish()
     }
 

@@ -60,6 +60,7 @@ use self::tenants::Tenant;
 pub(crate) use self::timeouts::AllTimeouts;
 pub use self::values::Overrides;
 pub(crate) use self::values::Values;
+use crate::backup::marker;
 use crate::recovery::order::Order;
 use crate::{capacity, data_file};
 
@@ -90,6 +91,8 @@ pub struct Config {
     pub withdrawn: Vec<[u8; 32]>,
     /// The tenants of the file that other nodes contradict. [`Self::adopt`] leaves them out.
     pub disputed: Vec<TenantId>,
+    /// Whether a restore has made this cluster. `None` if this node has no marker, and no other node has answered.
+    pub is_restored: Option<bool>,
     listed: Arc<Listed>,
     regions: Option<Regions>,
 }
@@ -129,6 +132,7 @@ impl Config {
         let mut config = Self {
             listed: Arc::new(Listed { nodes: nodes.clone(), tenants: tenants.clone() }),
             disputed: Vec::new(),
+            is_restored: None,
             cluster,
             node,
             nodes,
@@ -148,6 +152,7 @@ impl Config {
             let cause = "expected at least one node with the role \"replica\": `tigerctl config show` prints their tables";
             return Err(config.nodes[0].origin.error(ErrorCode::ConfigConflict, cause));
         }
+        config.is_restored = marker::path(&config.state_folder(), cluster).exists().then_some(true);
         config.read_assigned()?;
         config.founders()?;
         config.check_edge()?;

@@ -87,23 +87,29 @@ impl WebhookSettings {
 }
 
 impl Config {
+    fn has_webhooks(&self) -> bool {
+        self.node.edge && self.tenants.iter().any(|tenant| !tenant.webhooks.is_empty())
+    }
+
     /// Whether this node is an edge that has webhooks, and must not send them.
     pub fn holds_webhooks(&self) -> bool {
-        let has_webhooks = self.tenants.iter().any(|tenant| !tenant.webhooks.is_empty());
-        self.node.edge && has_webhooks && self.values.text(MODE) != "send"
+        let is_held = if self.values.is_given(MODE) {
+            self.values.text(MODE) == "hold"
+        } else {
+            self.is_restored == Some(true)
+        };
+        is_held && self.has_webhooks()
+    }
+
+    /// Whether its webhooks depend on a restore of which only other nodes can know.
+    pub fn must_ask_if_restored(&self) -> bool {
+        self.is_restored.is_none() && self.has_webhooks() && !self.values.is_given(MODE)
     }
 
     /// The webhooks to send for all tenants, with their secrets and certificates.
     pub fn webhooks(&self) -> Result<Vec<Target>, Failure> {
         if self.holds_webhooks() {
-            if self.values.text(MODE) == "hold" {
-                return Ok(Vec::new());
-            }
-            let cause = format!(
-                "this cluster was restored, and a receiver would take its events for those of the original: set {MODE} \
-                 to \"send\" if it replaces the original or has its own receivers, and otherwise to \"hold\""
-            );
-            return Err(self.values.conflict(&[MODE], cause).into());
+            return Ok(Vec::new());
         }
 
         let all = self

@@ -21,6 +21,9 @@ use crate::audit::statement::SignedStatement;
 use crate::config::tenant_names::TenantNames;
 use crate::config::{Config, ConfigError, Overrides};
 
+/// The field that a node adds to its [`InForce`], with whether it knows that a restore has made the cluster.
+pub(super) const RESTORED: &str = "restored";
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct InForce {
     /// The version of the directory whose nodes and tenants it has applied.
@@ -105,7 +108,9 @@ impl Control {
     }
 
     pub(super) fn describe_in_force(&self) -> Result<Value, Refusal> {
-        let in_force = json!(*locked(&self.in_force));
+        let mut in_force = json!(*locked(&self.in_force));
+        in_force[RESTORED] = (self.current().config.is_restored == Some(true)).into();
+
         // The caller may connect next, so the loop must have turned since.
         self.on_loop(|_| in_force)
     }

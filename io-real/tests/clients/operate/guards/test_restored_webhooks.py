@@ -1,36 +1,89 @@
-"""A restored cluster posts to the original's receivers only once its operator has chosen that."""
+"""A restored cluster serves at once, and posts to the original's receivers only once its operator has chosen that."""
+
+import re
+
+import pytest
 
 from accidents import Fragile
-from configured import config, edit, refused
+from configured import config, edit
 from operated import Site, tigerchat
 from receiver import Receiver
 from servers import wait_until
 
 
-def test_a_restored_cluster_sends_webhooks_only_by_choice(tmp_path):
+@pytest.fixture
+def receiver():
     with Receiver() as receiver:
-        with Fragile(tmp_path / "old", names="a") as old:
-            receiver.register(old["a"])
-            old.start()
-            wait_until("the webhook has a sender", lambda: old["a"].metric("webhook_is_sender"))
-            old.publish("before", "one")
-            receiver.wait_for("before", 1)
-            old.ctl("backup", "--to", tmp_path / "backup")
+        yield receiver
 
-        flags = ["--restore", tmp_path / "backup", "--old-operator", old.folder / "operator"]
-        with Site(tmp_path / "copy", "a", size=None, flags=flags) as copy:
-            tigerchat("check-config", "--config", config(copy, "a"))
-            receiver.register(copy["a"])
-            for command in ("check-config", "serve"):
-                assert "set edge.webhooks" in refused(command, "--config", config(copy, "a"))
 
-            edit(copy, "a", lambda text: text.replace('webhooks = "undecided"', 'webhooks = "hold"'))
-            chat = copy.start().chat("a").join("after")
-            with chat.socket:
-                assert "publish" in chat.call("publish", room="after", body="two")
-            wait_until("status reports the hold", lambda: "node a holds its webhooks" in str(copy.status()))
-            assert "webhook_is_sender" not in copy["a"].admin("/metrics")
-            assert not receiver.first_deliveries("after")
+def back_up(folder, receiver, shards=0):
+    """Returns the original cluster, which has stopped."""
+    with Fragile(folder / "old", shards, names="a") as old:
+        receiver.register(old["a"])
+        old.start()
+        wait_until("the webhook has a sender", lambda: old["a"].metric("webhook_is_sender"))
+        old.publish("before", "one")
+        receiver.wait_for("before", 1)
+        old.ctl("backup", "--to", folder / "backup")
+    return old
 
-            copy.edit_all(lambda text: text.replace('webhooks = "hold"', 'webhooks = "send"'))
-            assert receiver.wait_for("after", 1)[0]["event"]["body"] == "two"
+
+def restore(folder, *target):
+    key = folder / "old/operator/backup.key"
+    tigerchat("restore", "--from", folder / "backup", "--backup-key", key, "--unverified", *target)
+
+
+def assert_held_until_chosen(copy, name, receiver):
+    notice = f"node {name} holds its webhooks"
+    wait_until("status reports the hold", lambda: notice in str(copy.status()))
+    wait_until("the edge has no webhook", lambda: "webhook_is_sender" not in copy[name].admin("/metrics"))
+    assert notice in copy[name].log.read_text()
+
+    chat = copy.chat(name).join("after")
+    with chat.socket:
+        assert "publish" in chat.call("publish", room="after", body="two")
+    assert not receiver.first_deliveries("after")
+
+    edit(copy, name, lambda text: re.sub(r"(?m)^webhooks = .*\n", "", text))
+    copy.edit_all(lambda text: text.replace("[edge]\n", '[edge]\nwebhooks = "send"\n'))
+    assert receiver.wait_for("after", 1)[0]["event"]["body"] == "two"
+
+
+@pytest.mark.parametrize("refuses_unsafe", [True, False])
+def test_init_holds_webhooks(tmp_path, receiver, refuses_unsafe):
+    old = back_up(tmp_path, receiver)
+    if not refuses_unsafe:
+        edit(old, "operator", lambda text: text.replace("refuse_unsafe = true\n", ""))
+
+    flags = ["--restore", tmp_path / "backup", "--old-operator", old.folder / "operator"]
+    with Site(tmp_path / "copy", "a", size=None, flags=flags) as copy:
+        receiver.register(copy["a"])
+        assert_held_until_chosen(copy.start(), "a", receiver)
+
+
+@pytest.mark.parametrize("shards", [0, 1])
+def test_a_restore_on_the_host_holds_webhooks(tmp_path, receiver, shards):
+    back_up(tmp_path, receiver, shards)
+    with Site(tmp_path / "copy", "a") as copy:
+        restore(tmp_path, "--config", config(copy, "a"))
+        receiver.register(copy["a"])
+        assert "holds its webhooks" in tigerchat("check-config", "--config", config(copy, "a"))
+        assert_held_until_chosen(copy.start(), "a", receiver)
+
+
+@pytest.mark.parametrize("order", ["ae", "ea"])
+def test_an_edge_only_node_learns_of_a_restored_file(tmp_path, receiver, order):
+    back_up(tmp_path, receiver)
+    with Site(tmp_path / "copy", "ae") as copy:
+        data = copy["a"].folder / "data"
+        data.mkdir()
+        identity = ["--cluster", copy.id, "--replica", 0, "--key", copy["a"].folder / "master.key"]
+        restore(tmp_path, *identity, "--out", data / "replica-0.tigerchat")
+
+        receiver.register(copy["e"])
+        for name in order:
+            copy.spawn(name)
+            wait_until("the node has started", lambda it=copy[name]: "started" in it.log.read_text())
+        copy["e"].wait()
+        assert_held_until_chosen(copy, "e", receiver)
