@@ -17,6 +17,7 @@ impl Counted for Encrypted {
     const PLAN: &str = Plan::ENCRYPTED.name;
     const ROWS: &[(&str, u64)] = &[
         ("drafts", 2_500),
+        ("retries with a key", 100),
         ("texts read", 8_000),
         ("deliveries that were required", 3_000),
         ("unreadable entries", 100),

@@ -24,6 +24,8 @@ impl<S: Suite> Scenario<S> {
             22..25 if self.ledger.revoked_store().is_some() => self.ask_as_thief()?,
             0..16 if self.is_hostile => self.attack()?,
             49..52 if !self.is_changing_members => self.change_rights(&user),
+            37..46 => self.send_with_new_key(at),
+            46..49 => self.retry_one_key()?,
             0..52 => self.send(at, 0, false),
             52..62 => {
                 let messages = self.hosts[at].store.texts.values().filter(|it| it.seq == it.message);
@@ -82,14 +84,17 @@ impl<S: Suite> Scenario<S> {
     }
 
     pub(crate) fn send(&mut self, at: usize, parent: u64, is_edit: bool) {
-        self.ledger.note_sender(&self.hosts[at]);
-        let draft = self.ledger.draft(
-            &self.hosts[at],
-            Draft { room: self.backend.room.clone(), parent, is_edit, ..Draft::default() },
-        );
-        self.ledger.note_parent(&self.hosts[at], &draft);
+        let draft = self.draft(at, Draft { parent, is_edit, ..Draft::default() });
         self.command(at, Command::Send(draft));
+    }
+
+    /// Gives a draft its room and its body, and records it.
+    pub(crate) fn draft(&mut self, at: usize, draft: Draft) -> Draft {
+        self.ledger.note_sender(&self.hosts[at]);
+        let draft = self.ledger.draft(&self.hosts[at], Draft { room: self.backend.room.clone(), ..draft });
+        self.ledger.note_parent(&self.hosts[at], &draft);
         self.count("drafts");
+        draft
     }
 
     /// Backs up a store, restores one that was backed up, or takes its groups away.

@@ -20,6 +20,7 @@ mod link;
 mod members;
 mod model;
 mod pace;
+mod retries;
 mod scenario;
 #[cfg(test)]
 mod tests;

@@ -25,6 +25,8 @@ const ACTION_MS: u64 = 80;
 /// Devices are told a faster time, so that their pauses fit into a run.
 const SPEED: u64 = 8;
 const LINKING_DELAY_MS: u64 = 300;
+/// Long enough for other messages to take the sequence numbers that a fork has lost.
+const LATE_RETURN_MS: u64 = 4_000;
 const CALM_PHASE_MS: u64 = 40_000;
 
 /// The cryptography under test.
@@ -76,6 +78,8 @@ pub struct Scenario<S: Suite> {
     pub(crate) impostor: Option<Impostor>,
     pub(crate) has_older_stores: bool,
     has_departure: bool,
+    /// The device that is about to go offline with edits from before a fork.
+    late_host: Option<usize>,
     pub(crate) now: u64,
     /// How far the devices' clocks have jumped.
     pub(crate) leap: u64,
@@ -120,6 +124,7 @@ impl<S: Suite> Scenario<S> {
             has_older_stores: seed % 4 >= 2,
             has_departure,
             impostor: None,
+            late_host: None,
             now: 0,
             leap: 0,
             counts: BTreeMap::new(),
@@ -159,6 +164,11 @@ impl<S: Suite> Scenario<S> {
     /// Returns whether it has ended. `now` is in milliseconds.
     pub fn tick(&mut self, network: &mut dyn Network, now: u64) -> Verdict<bool> {
         self.now = now;
+        if let Some(at) = self.late_host.take() {
+            let until = now + self.below(LATE_RETURN_MS);
+            self.hosts[at].link.close(network, until);
+        }
+
         if let Some(written) = self.backend.step(network, now) {
             self.on_written(&written);
             self.continue_impostor(&written);
@@ -251,6 +261,7 @@ impl<S: Suite> Scenario<S> {
             Phase::Joining => {
                 self.ledger.calm_from = self.ledger.drafts.len();
                 live.into_iter().for_each(|at| self.send(at, 0, false));
+                self.retry_all_keys();
                 Phase::Greeting
             }
             Phase::Greeting => {
@@ -368,7 +379,7 @@ impl<S: Suite> Scenario<S> {
     fn on_event(&mut self, at: usize, event: Event) -> Verdict {
         self.on_history_event(at, &event, self.phase <= Phase::Actions);
         match event {
-            Event::Done { id, outcome } => return self.on_done(at, &id, outcome),
+            Event::Done { id, outcome } => return self.on_outcome(at, &id, outcome),
             Event::Approval { room, readers } => self.command(at, Command::Approve(room, readers, true)),
             Event::LinkCode { code } if self.phase == Phase::Actions => {
                 self.command(self.first_device(at), Command::Link(code));
@@ -385,10 +396,21 @@ impl<S: Suite> Scenario<S> {
         Ok(())
     }
 
-    fn on_done(&mut self, at: usize, id: &str, outcome: Result<Value, Failure>) -> Verdict {
+    /// A draft with a key is judged like any other, unless its key was used.
+    fn on_outcome(&mut self, at: usize, id: &str, outcome: Result<Value, Failure>) -> Verdict {
+        let command = self.hosts[at].commands.remove(id);
+        let Some(Command::SendWith(draft, _)) = command else { return self.on_done(at, command, outcome) };
+
+        if self.ledger.on_keyed_outcome(&self.hosts[at], &draft, &outcome, self.leap)? {
+            return Ok(());
+        }
+        self.on_done(at, Some(Command::Send(draft)), outcome)
+    }
+
+    fn on_done(&mut self, at: usize, command: Option<Command>, outcome: Result<Value, Failure>) -> Verdict {
         let has_revoked = self.hosts.iter().any(|it| it.is_revoked && it.user == self.hosts[at].user);
         let (host, next) = (&mut self.hosts[at], self.ledger.drafts.len());
-        match (host.commands.remove(id), outcome) {
+        match (command, outcome) {
             (Some(Command::Describe), Ok(description)) if description["outstanding"] == true => {
                 self.command(at, Command::Ready);
             }
@@ -525,6 +547,10 @@ impl<S: Suite> Scenario<S> {
     /// The cluster has a new id, and may have lost anything. All connections have ended.
     pub fn on_restore(&mut self) {
         self.count("restores of the cluster");
+        if self.phase == Phase::Actions && self.ledger.forks == 0 {
+            self.late_host = self.queue_edits();
+        }
+
         self.ledger.forks += 1;
         for host in &mut self.hosts {
             host.absences.on_fork();

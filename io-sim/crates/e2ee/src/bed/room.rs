@@ -33,8 +33,14 @@ pub struct Room {
     pub retain_entries: Option<u64>,
     /// Handshakes count toward `retain_bytes`, as in shard release 3.
     pub counts_handshakes: bool,
-    /// The sequence of each entry, by its key followed by its author.
-    keys: BTreeMap<String, u64>,
+    /// Each write, by its key followed by its author.
+    keys: BTreeMap<String, KeyedWrite>,
+}
+
+#[derive(Clone, Debug)]
+struct KeyedWrite {
+    seq: u64,
+    body: Value,
 }
 
 impl Room {
@@ -85,8 +91,12 @@ impl Room {
 
     pub(super) fn call(&mut self, user: &str, method: &str, params: &Value, time: u64) -> Reply {
         let key = entry_key(params["idempotency_key"].as_str().unwrap_or(&time.to_string()));
-        if let Some(seq) = self.keys.get(&format!("{key}{user}")) {
-            return Ok(self.position(*seq, true));
+        if let Some(KeyedWrite { seq, body }) = self.keys.get(&format!("{key}{user}")) {
+            return if *body == params["body"] {
+                Ok(self.position(*seq, true))
+            } else {
+                Err(refusal("key_conflict"))
+            };
         } else if user != BACKEND && !self.has(user) {
             let is_banned = self.members.get(user).is_some_and(|it| it.role == "banned");
             return Err(refusal(if is_banned { "banned" } else { "not_member" }));
@@ -114,7 +124,7 @@ impl Room {
         };
 
         let seq = self.head() + 1;
-        self.keys.insert(format!("{key}{user}"), seq);
+        self.keys.insert(format!("{key}{user}"), KeyedWrite { seq, body: params["body"].clone() });
         entry["seq"] = seq.to_string().into();
         entry["epoch"] = self.epoch.to_string().into();
         entry["time"] = time.to_string().into();

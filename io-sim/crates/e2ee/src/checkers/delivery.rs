@@ -13,7 +13,7 @@ use crate::backend::Log;
 use crate::departure::INVITEE;
 use crate::host::{Host, Source};
 
-const NAME: &str = "encrypted-delivery";
+pub(super) const NAME: &str = "encrypted-delivery";
 
 /// An acknowledged message whose entry is kept.
 struct Kept<'a> {

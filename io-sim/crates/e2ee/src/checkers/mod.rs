@@ -10,6 +10,7 @@ mod fences;
 pub(crate) mod history;
 pub(crate) mod integrity;
 mod keys;
+pub(crate) mod retries;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -71,6 +72,7 @@ pub(crate) struct Drafted {
 #[derive(Default)]
 pub(crate) struct Ledger {
     pub(crate) drafts: Vec<Drafted>,
+    pub(crate) used_keys: Vec<retries::UsedKey>,
     pub(crate) has_retention: bool,
     /// How often the cluster has got a new id.
     pub(crate) forks: usize,
@@ -134,7 +136,7 @@ impl Ledger {
 
     pub(crate) fn on_interrupted<'a>(&mut self, commands: impl Iterator<Item = &'a Command>) {
         for command in commands {
-            if let Command::Send(draft) = command {
+            if let Command::Send(draft) | Command::SendWith(draft, _) = command {
                 self.drafts[number_of_draft(draft)].was_interrupted = true;
             }
         }
@@ -169,6 +171,7 @@ impl Ledger {
         (seen, current): (&Log, &Log),
     ) -> Verdict<u64> {
         fences::check(seen)?;
+        self.check_retries(current)?;
         hosts.iter().filter(|it| it.is_live()).try_for_each(|host| custody::check_hidden(host, current))?;
         self.check_committed_keys(suite, seen)?;
         self.check_exclusions(&mut suite.crypto(), seen)?;
