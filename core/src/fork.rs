@@ -4,6 +4,8 @@
 //! Invariant: a fork changes only the superblock and the slots beyond the log's end, and a crash leaves either the old
 //! replica or the new one. The new group has its own replica ids and history id, so the old one has no effect on it.
 
+#[doc(hidden)]
+pub mod lost_uploads;
 mod mirror;
 #[doc(hidden)]
 pub mod reconcile;

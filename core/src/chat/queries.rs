@@ -228,6 +228,7 @@ fn attachment_query(
             room.map_or(Ok(()), |room| attachments::find(chat, room, id, seq, is_backend, blocks, answer))
         }
         AttachmentQuery::Usage { tenant, owner } => attachments::usage(chat, tenant, owner, blocks, answer),
+        AttachmentQuery::Copies { from } => attachments::copies(chat, from, blocks, answer),
         AttachmentQuery::List { cursor } => attachments::list(chat, cursor, blocks, answer),
         AttachmentQuery::Sweep { sweep, cursor } => attachments::sweep(chat, sweep, cursor, blocks, answer),
     }

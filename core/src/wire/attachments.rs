@@ -7,6 +7,7 @@ use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::codec::{Malformed, Put, Reader};
+use super::global::EntryId;
 use super::hex::{self, Hex};
 use super::people::PersonId;
 use super::rooms::{Action, Context, RoomCommand, Subject, fingerprint};
@@ -106,6 +107,15 @@ impl Upload {
     pub(crate) fn is_plain(&self) -> bool {
         self.id.scope[0] == 1
     }
+}
+
+/// An object whose upload a restore or a fork has lost, and its message, which has returned from a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C)]
+pub struct Reclaim {
+    pub(crate) id: AttachmentId,
+    pub(crate) message: EntryId,
+    pub(crate) size: U64,
 }
 
 /// The edit that takes a file off the message `parent`.
@@ -220,6 +230,8 @@ pub enum AttachmentChange<'a> {
     },
     /// Ends an upload, if it is the user's and unused.
     Cancel(&'a AttachmentId),
+    /// Gives a message its file back, unless the file has ended.
+    Reclaim(&'a Reclaim),
 }
 
 impl<'a> AttachmentChange<'a> {
@@ -245,6 +257,7 @@ impl<'a> AttachmentChange<'a> {
             Self::Record(change) => (4, change.as_bytes()),
             Self::LimitedUpload { upload, .. } => (5, upload.as_bytes()),
             Self::Cancel(id) => (6, id.as_bytes()),
+            Self::Reclaim(reclaim) => (7, reclaim.as_bytes()),
         };
         out.put_u8(code)?;
         out.put_long(bytes)?;
@@ -267,6 +280,7 @@ impl<'a> AttachmentChange<'a> {
                 Ok(Self::LimitedUpload { upload, unused_most: fields.u64()? })
             }
             (6, id) => AttachmentId::ref_from_bytes(id).map(Self::Cancel).map_err(|_| Malformed),
+            (7, reclaim) => Reclaim::ref_from_bytes(reclaim).map(Self::Reclaim).map_err(|_| Malformed),
             _ => Err(Malformed),
         }
     }
@@ -311,12 +325,15 @@ pub(crate) enum AttachmentQuery<'a> {
     List { cursor: &'a [u8] },
     /// The head's numbers are the bytes of a user's attachments, and of the unused ones among them.
     Usage { tenant: TenantId, owner: u64 },
+    /// A [`ListedCopy`](super::stores::ListedCopy) for each global room from a slot on. The head's first number is the next slot.
+    Copies { from: u32 },
 }
 
 const FIND: u8 = 31;
 const SWEEP: u8 = 32;
 const LIST: u8 = 45;
 const USAGE: u8 = 46;
+const COPIES: u8 = 47;
 
 impl<'a> AttachmentQuery<'a> {
     #[cold]
@@ -334,6 +351,7 @@ impl<'a> AttachmentQuery<'a> {
                 out.put_u32(tenant.0)?;
                 out.put_u64(owner)
             }
+            Self::Copies { from } => out.put_u8(COPIES).and_then(|()| out.put_u32(from)),
             Self::List { cursor } => out.put_u8(LIST).and_then(|()| out.put(cursor)),
             Self::Sweep { sweep, cursor } => {
                 out.put_u8(SWEEP)?;
@@ -354,6 +372,11 @@ impl<'a> AttachmentQuery<'a> {
             Some((&USAGE, rest)) => {
                 let mut fields = Reader::new(rest);
                 let query = Self::Usage { tenant: TenantId(fields.u32()?), owner: fields.u64()? };
+                fields.finish().map(|()| query)
+            }
+            Some((&COPIES, rest)) => {
+                let mut fields = Reader::new(rest);
+                let query = Self::Copies { from: fields.u32()? };
                 fields.finish().map(|()| query)
             }
             Some((&LIST, cursor)) if cursor.len() <= CURSOR_MAX => Ok(Self::List { cursor }),

@@ -10,11 +10,12 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::attachments::{AttachmentChange, AttachmentId, AttachmentQuery};
-use super::codec::{Malformed, Reader};
+use super::codec::{Malformed, Put, Reader};
 use super::entry::Digest;
 use super::hex;
 use super::rooms::{Action, RoomCommand};
 use super::rules::Rules;
+use crate::pool::Full;
 use crate::types::{ClusterId, TenantId};
 
 /// The prefix of all markers.
@@ -170,7 +171,7 @@ impl RecordChange {
 pub struct ObjectName {
     /// Zero in a global room.
     tenant: U32,
-    id: AttachmentId,
+    pub(crate) id: AttachmentId,
 }
 
 impl ObjectName {
@@ -187,6 +188,17 @@ impl ObjectName {
 
         let name = Self::new(TenantId(tenant.parse().unwrap_or(0)), id);
         (name.id.object(TenantId(name.tenant.get())) == text).then_some(name)
+    }
+
+    /// The object that a command gives back to its message.
+    #[must_use]
+    pub fn reclaimed_by(action: &Action<'_>) -> Option<Self> {
+        match *action {
+            Action::Attachment(subject, AttachmentChange::Reclaim(it)) => {
+                Some(Self::new(subject.tenant, it.id))
+            }
+            _ => None,
+        }
     }
 
     #[must_use]
@@ -214,6 +226,40 @@ pub struct ListedAttachment {
     pub(crate) is_unused: u8,
 }
 
+/// A shard's copy of a global room.
+pub(crate) struct ListedCopy<'a> {
+    pub(crate) tenant: TenantId,
+    pub(crate) room: &'a str,
+    pub(crate) epoch: u64,
+    /// This region's index in the room.
+    pub(crate) region: u8,
+    /// It has caught up with every attached peer.
+    pub(crate) has_all_entries: bool,
+    /// The scopes that the ids of its attachments can have.
+    pub(crate) scopes: &'a [u8],
+}
+
+impl<'a> ListedCopy<'a> {
+    pub(crate) fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
+        out.put_u32(self.tenant.0)?;
+        out.put_short(self.room.as_bytes())?;
+        out.put_u64(self.epoch)?;
+        out.put(&[self.region, self.has_all_entries.into()])?;
+        out.put_long(self.scopes)
+    }
+
+    pub(crate) fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
+        Ok(Self {
+            tenant: TenantId(fields.u32()?),
+            room: fields.short_str()?,
+            epoch: fields.u64()?,
+            region: fields.u8()?,
+            has_all_entries: fields.u8()? != 0,
+            scopes: fields.long()?,
+        })
+    }
+}
+
 /// A page of the list of a shard's attachments. An attachment may be listed twice.
 #[derive(Clone, Copy, Debug)]
 pub struct AttachmentPage<'a> {
@@ -238,9 +284,13 @@ impl<'a> AttachmentPage<'a> {
         query
     }
 
+    /// Whether a query lists a shard's attachments, or the global rooms that they may belong to.
     #[must_use]
     pub fn is_query(query: &[u8]) -> bool {
-        matches!(AttachmentQuery::decode(query), Ok(AttachmentQuery::List { .. }))
+        matches!(
+            AttachmentQuery::decode(query),
+            Ok(AttachmentQuery::List { .. } | AttachmentQuery::Copies { .. })
+        )
     }
 
     pub fn decode(items: &'a [u8]) -> Result<Self, Malformed> {

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::fork::lost_uploads::WritableShards;
 use tigerchat_core::fork::reconcile::{Shards, Unreadable};
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::types::{EdgeId, Instant, ShardId};
@@ -118,6 +120,13 @@ impl<'a, 'w> Console<'a, 'w> {
                 None
             }
         }
+    }
+}
+
+impl WritableShards for Console<'_, '_> {
+    fn submit(&mut self, shard: ShardId, command: &[u8]) -> Result<Option<ErrorCode>, Unreadable> {
+        let outcome = self.execute(shard, command);
+        outcome.map(|it| it.error).ok_or_else(|| Unreadable(format!("shard {} does not answer", shard.0)))
     }
 }
 

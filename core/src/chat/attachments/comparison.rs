@@ -58,6 +58,11 @@ struct Sightings {
     is_unused: bool,
     is_stored: bool,
     is_visible: bool,
+    /// Its global room was searched, and no message has it.
+    lacks_message: bool,
+    /// A peer of that room may still return the message.
+    awaits_peers: bool,
+    size: u64,
     modified_ms: u64,
 }
 
@@ -92,10 +97,27 @@ impl Comparison {
             let seen = self.objects.entry(name).or_default();
             seen.is_stored = true;
             seen.is_visible |= !object.is_hidden;
+            seen.size = seen.size.max(object.size);
             seen.modified_ms = seen.modified_ms.max(object.modified_ms);
         } else if !object.is_hidden {
             self.markers.push(object);
         }
+    }
+
+    pub(crate) fn size_of(&self, name: &ObjectName) -> u64 {
+        self.objects[name].size
+    }
+
+    /// Notes that a shard has the object's row again.
+    pub(crate) fn note_reclaimed(&mut self, name: &ObjectName) {
+        self.add_row(Round::After, &ListedAttachment { name: *name, is_served: 1, is_unused: 0 });
+    }
+
+    /// Notes that no message of its global room has the object.
+    pub(crate) fn note_no_message(&mut self, name: &ObjectName, has_all_entries: bool) {
+        let seen = self.objects.entry(*name).or_default();
+        seen.lacks_message = true;
+        seen.awaits_peers |= !has_all_entries;
     }
 
     fn marker(&self, name: &str) -> Option<&StoredObject> {
@@ -157,6 +179,7 @@ impl Comparison {
             Sightings { has_row: true, .. } if self.owns(name.origin()) => ObjectState::Ended,
             Sightings { has_row: true, .. } => ObjectState::Waiting,
             _ if self.may_be_foreign(name.origin(), seen.modified_ms) => ObjectState::Foreign,
+            Sightings { lacks_message: true, awaits_peers: false, .. } => ObjectState::Unknown,
             _ if name.is_global() => ObjectState::UnknownGlobal,
             _ => ObjectState::Unknown,
         })

@@ -6,6 +6,7 @@
 
 pub mod comparison;
 mod delay;
+mod reclaim;
 mod record;
 mod returned;
 mod sweep;
@@ -13,6 +14,7 @@ mod unused;
 
 use zerocopy::IntoBytes as _;
 
+pub(super) use self::reclaim::copies;
 pub(super) use self::record::list;
 pub(super) use self::sweep::sweep;
 pub(super) use self::unused::usage;
@@ -72,6 +74,7 @@ impl Chat {
                     .map_err(|refusal| refusal.outcome(turn))
             }
             AttachmentChange::Cancel(id) => self.cancel_upload(turn, subject, id),
+            AttachmentChange::Reclaim(reclaim) => self.reclaim(turn, subject, reclaim),
         }
     }
 
@@ -79,7 +82,7 @@ impl Chat {
     pub(super) fn fetch_attachments(
         &self,
         source: &mut Source<'_>,
-        Subject { tenant, user, .. }: Subject<'_>,
+        subject @ Subject { tenant, user, .. }: Subject<'_>,
         change: AttachmentChange<'_>,
     ) {
         match change {
@@ -91,6 +94,7 @@ impl Chat {
                 self.fetch_counts(source, tenant, fingerprint(user));
                 self.store_record(source);
             }
+            AttachmentChange::Reclaim(reclaim) => self.fetch_reclaim(source, subject, reclaim),
             AttachmentChange::Record(_) => {
                 self.store_record(source);
             }

@@ -94,6 +94,12 @@ impl Chat {
             GlobalRow::at_mut(&mut self.forest, id).state_mut().behind &= !bit;
         }
 
+        // A batch of a second relay can name a head that the copy has passed.
+        let is_ahead = !has_caught_up && place.seq <= theirs.head.seq;
+        if is_ahead != (GlobalRow::at(&self.forest, id).state().ahead & bit != 0) {
+            GlobalRow::at_mut(&mut self.forest, id).state_mut().ahead ^= bit;
+        }
+
         let row = GlobalRow::at(&self.forest, id);
         if row.state().awaited & bit == 0 {
             return place;

@@ -76,6 +76,7 @@ pub(super) fn loss_of(action: &Action<'_>) -> Loss {
         },
         Action::Attachment(_, change) => match change {
             AttachmentChange::Upload(_) | AttachmentChange::LimitedUpload { .. } => Report("uploads"),
+            AttachmentChange::Reclaim(_) => Report("files that were given back to their messages"),
             // The upload still ends when it is due.
             AttachmentChange::Cancel(_)
             | AttachmentChange::Forget(_)

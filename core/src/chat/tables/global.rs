@@ -50,7 +50,8 @@ pub(crate) struct CopyState {
     pub(crate) restarted: u8,
     /// Like `awaited`, but also set in an immutable room, which withholds no text. The bits of detached peers do not count.
     pub(crate) behind: u8,
-    unused: u8,
+    /// A bit for each peer whose latest batch has ended before its head.
+    pub(crate) ahead: u8,
 }
 
 impl CopyState {

@@ -1,13 +1,16 @@
-//! A fork that keeps an upload to a global room, and loses the message that a peer has.
+//! A fork that loses a message of a global room that a peer has, with or without its upload.
 
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use super::misses::{ADMIN, ANN, BOB, Peer, encode, regions};
 use super::*;
+use crate::chat::comparison::{Comparison, ObjectState, StoredObject};
 use crate::chat::global::ExportQuery;
 use crate::chat::tables::{CopyState, GlobalRow, Row};
+use crate::fork::lost_uploads::{self, WritableShards};
+use crate::fork::reconcile::{Shards, Unreadable};
 use crate::store::rows::Source;
-use crate::types::RELEASE;
+use crate::types::{ClusterId, RELEASE, ShardId};
 use crate::wire::attachments::{AttachmentChange, AttachmentId, Garbage, Sweep, Upload};
 use crate::wire::chat::ANSWER_HEAD;
 use crate::wire::global::{GlobalChange, PeerPosition};
@@ -76,15 +79,25 @@ struct Forked {
 impl Forked {
     /// All uploads are due, and the home has yet to record its new history.
     fn new() -> Self {
+        Self::losing(false)
+    }
+
+    fn without_uploads() -> Self {
+        Self::losing(true)
+    }
+
+    fn losing(loses_uploads: bool) -> Self {
         let mut old = Harness::of_release(RELEASE);
         let mut peer = Peer::of(&mut old);
         old.chat.set_history(1, false);
         record_history(&mut old);
 
+        old.flush();
+        let before_uploads = old.replica();
         let named = upload(&mut old, BOB);
         let unused = [BOB, ANN].map(|by| upload(&mut old, by));
         old.flush();
-        let mut home = old.replica();
+        let mut home = if loses_uploads { before_uploads } else { old.replica() };
 
         let body = format!(r#"["{0}","{0}","{1}"]"#, Hex(named.as_bytes()), Hex(unused[1].as_bytes()));
         let lost = publish(Publish { body: body.as_bytes(), ..old.entry(BOB, 0) });
@@ -119,6 +132,87 @@ impl Forked {
         let entries = self.next_import(PeerPosition::read_from_prefix(&outcome.chain.0).unwrap().0);
         assert_eq!(self.home.probe(&entries).seq, 1);
     }
+
+    /// The states of the message's file and of bob's unused upload, after an operator's search.
+    fn settle(&mut self, before_commit: Option<Vec<u8>>) -> [ObjectState; 2] {
+        let ids = [self.named, self.unused[0]];
+        let mut comparison = Comparison::new(ClusterId(0));
+        for id in ids {
+            comparison.add_object(StoredObject {
+                name: id.object(TENANT),
+                size: 1,
+                ..StoredObject::default()
+            });
+        }
+
+        let mut operator = Operator { shard: &mut self.home, before_commit };
+        lost_uploads::settle(&mut operator, &[ShardId(1)], &mut comparison).unwrap();
+
+        let states = [ObjectState::Served, ObjectState::Unknown, ObjectState::UnknownGlobal];
+        ids.map(|id| states.into_iter().find(|it| comparison.objects(*it).any(|name| name.id == id)).unwrap())
+    }
+
+    fn erasure(&self) -> Vec<u8> {
+        self.home.erasing(self.home.chat.room(TENANT, "r").unwrap().epoch, 2, Finding::Nothing)
+    }
+}
+
+struct Operator<'a> {
+    shard: &'a mut Harness,
+    /// A command that overtakes the operator's first.
+    before_commit: Option<Vec<u8>>,
+}
+
+impl Shards for Operator<'_> {
+    fn query(&mut self, _: ShardId, query: &[u8]) -> Result<Vec<u8>, Unreadable> {
+        let mut answer = Vec::<u8>::new();
+        self.shard.chat.query(query, &mut self.shard.disk, &mut answer).unwrap();
+        Ok(answer)
+    }
+
+    fn random(&mut self) -> [u8; 16] {
+        [0; 16]
+    }
+}
+
+impl WritableShards for Operator<'_> {
+    fn submit(&mut self, _: ShardId, command: &[u8]) -> Result<Option<ErrorCode>, Unreadable> {
+        let Some(other) = self.before_commit.take() else { return Ok(self.shard.probe(command).error) };
+        assert_eq!(self.shard.run_from_disk(&other).error, None);
+        Ok(self.shard.run_from_disk(command).error)
+    }
+}
+
+#[test]
+fn a_lost_upload_waits_for_its_message_and_ends_with_it() {
+    let mut forked = Forked::without_uploads();
+    assert_eq!(forked.settle(None), [ObjectState::UnknownGlobal; 2]);
+
+    forked.catch_up();
+    assert_eq!(forked.settle(None), [ObjectState::Served, ObjectState::Unknown]);
+    assert_eq!(removals(&mut forked.home), []);
+
+    assert_eq!(forked.home.run_from_disk(&forked.erasure()).error, None);
+    assert_eq!(removals(&mut forked.home), [forked.named]);
+}
+
+#[test]
+fn a_lost_upload_is_unknown_if_its_message_is_erased_during_or_before_the_search() {
+    let mut forked = Forked::without_uploads();
+    forked.catch_up();
+    assert_eq!(forked.settle(Some(forked.erasure())), [ObjectState::Unknown; 2]);
+    assert_eq!(forked.settle(None), [ObjectState::Unknown; 2]);
+}
+
+#[test]
+fn no_lost_upload_is_unknown_while_a_peer_is_ahead_again() {
+    let mut forked = Forked::without_uploads();
+    forked.catch_up();
+    assert_eq!(forked.peer.run_from_disk(&forked.peer.sending(ANN, 0, None)).error, None);
+
+    let probe = forked.next_import(PeerPosition::default());
+    assert_eq!(forked.home.run_from_disk(&probe).error, None);
+    assert_eq!(forked.settle(None), [ObjectState::Served, ObjectState::UnknownGlobal]);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! No edge removes an object while another cluster owns it (I101).
 
 mod custody;
+mod returned;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -355,6 +356,13 @@ impl World<'_> {
             return;
         }
         let deadline = self.now.after(CATCH_UP);
+        while !self.reclaim_returned_files() && !self.stopped {
+            if self.now >= deadline {
+                return self.fail_store("the lost uploads of global rooms cannot be settled".into());
+            }
+            self.run_until(self.now.after(POLL));
+        }
+
         while (!self.tidy_store() || self.check_store().is_err()) && !self.stopped && self.now < deadline {
             self.run_until(self.now.after(POLL));
         }

@@ -21,6 +21,9 @@ pub(super) trait Extension: Debug {
     /// Runs in every tick.
     fn run(&mut self, _: &mut Relays) {}
 
+    /// Learns that the run's own cluster is about to lose its next writes.
+    fn on_coming_loss(&mut self) {}
+
     /// Learns that a call without a room has succeeded in a region.
     fn on_success(&mut self, _region: usize, _: &Call) {}
 

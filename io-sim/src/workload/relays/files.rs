@@ -11,7 +11,7 @@ use super::calls::ROOMS;
 use super::clients::USERS;
 use super::extensions::{self, Extension, Probe};
 use super::sdk::SdkClient;
-use super::{Relays, Stage};
+use super::{OWN, Relays, Stage};
 use crate::observe::global::{Audit, GlobalEvent, Id};
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::tally::Tally;
@@ -21,6 +21,8 @@ use crate::world::random::{Ppm, Random};
 
 const ROOM: &str = ROOMS[0];
 const FILES_MAX: usize = 4;
+/// The further files that are sent just before a loss, so that some return without their uploads.
+const FILES_BEFORE_LOSS: usize = 3;
 const FILE_BYTES: u64 = 100;
 /// The share of bursts with an upload.
 const UPLOADS: Ppm = 400_000;
@@ -32,6 +34,8 @@ type Sending = Pin<Box<dyn Future<Output = Result<(), Error>>>>;
 struct Files {
     random: Random,
     sending: Option<Sending>,
+    /// The files to send without waiting for a burst.
+    urgent: usize,
     client: SdkClient,
     /// The attachment of each message that the client's region has had.
     files: BTreeMap<Id, String>,
@@ -59,6 +63,7 @@ impl World<'_> {
         relays.extensions.push(Box::new(Files {
             random,
             sending: None,
+            urgent: 0,
             client,
             files: BTreeMap::new(),
             changes: 0,
@@ -126,12 +131,23 @@ impl Extension for Files {
         }
     }
 
+    fn on_coming_loss(&mut self) {
+        if self.client.region == OWN {
+            self.urgent = FILES_BEFORE_LOSS;
+        }
+    }
+
     fn run(&mut self, relays: &mut Relays) {
         if std::mem::replace(&mut self.changes, relays.changes) != relays.changes {
             self.find_messages(relays);
         }
         if relays.stage != Stage::Faults {
             return self.client.hang_up(relays);
+        }
+
+        if self.urgent > 0 && self.sending.is_none() && relays.has_room(OWN, ROOM) {
+            self.urgent -= 1;
+            self.sending = Some(Box::pin(send_file(self.client.process.client().clone())));
         }
 
         // The faults allow any outcome.

@@ -157,6 +157,9 @@ impl World<'_> {
             }
             // The manual asks for this, so that idle rooms learn of the upgrade.
             Notice::Ended(Operation::Upgrade, _) => relays.restart_relays(),
+            Notice::Begun(Operation::Promotion | Operation::Recovery | Operation::Restore) => {
+                relays.for_each_extension(|extension, _| extension.on_coming_loss());
+            }
             Notice::Begun(_) | Notice::Ended(..) => {}
         }
         relays.schedule.add_bursts(self.now, &mut relays.random);

@@ -1,6 +1,7 @@
 //! The sessions through which the procedure after a fork reads and repairs the shards.
 
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::fork::lost_uploads::WritableShards;
 use tigerchat_core::fork::reconcile::{Shards, Unreadable, read_by};
 use tigerchat_core::types::ShardId;
 use tigerchat_core::wire::chat::{AnswerHead, Outcome};
@@ -79,6 +80,12 @@ impl Sessions {
                 Ok(error.filter(|it| it.entry().temporary).map_or(Ok(error), Err))
             })
         })
+    }
+}
+
+impl WritableShards for Sessions {
+    fn submit(&mut self, shard: ShardId, command: &[u8]) -> Result<Option<ErrorCode>, Unreadable> {
+        self.commit(shard, command)
     }
 }
 

@@ -21,10 +21,10 @@ pub(crate) struct Check {
     /// The edge whose store is listed [default: the first that has the cluster's store].
     #[arg(long)]
     pub node: Option<String>,
-    /// Remove the objects that this cluster owns and no shard knows.
+    /// Remove the objects that this cluster owns and no shard knows. A message that has returned from another region gets its files back.
     #[arg(long)]
     pub remove_unknown: bool,
-    /// Count such objects of global rooms as unknown too, although another region may still serve them.
+    /// Count the undecided objects of global rooms as unknown too, although another region may still serve them.
     #[arg(long)]
     pub global: bool,
     /// Print one JSON object.

@@ -7,6 +7,8 @@ use std::process::ExitCode;
 use serde_json::Value;
 use tigerchat_core::chat::comparison::{Comparison, ObjectState, Round, StoredObject};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::fork::lost_uploads;
+use tigerchat_core::fork::reconcile::Unreadable;
 use tigerchat_core::wire::stores::{Origin, StoreIdentity, StoreRecord};
 use tigerchat_node::audit::statement::Action;
 use tigerchat_runtime::error::{Failure, joined};
@@ -17,6 +19,7 @@ use super::fleet::{Fleet, FleetError};
 use super::health::abandoned_files;
 use super::terminal::{Progress, confirm};
 use crate::admin::attachments::{self as shards, ShardRecord};
+use crate::admin::repairs::Sessions;
 use crate::cli;
 use crate::cli::attachments::{Adopt, AttachmentsCommand, Check, TakeOver};
 
@@ -65,10 +68,10 @@ fn conflict(cause: String) -> FleetError {
 fn stored_object(listed: &Value) -> StoredObject {
     StoredObject {
         name: listed["name"].as_str().unwrap_or_default().into(),
+        size: listed["size"].as_u64().unwrap_or(0),
         modified_ms: listed["modified_ms"].as_u64().unwrap_or(u64::MAX),
         is_hidden: listed["hidden"] == true,
         content: listed["content"].as_str().unwrap_or_default().into(),
-        ..StoredObject::default()
     }
 }
 
@@ -137,6 +140,18 @@ impl Survey {
         }
     }
 
+    /// Decides the objects of global rooms that no shard knows, as far as their rooms allow it.
+    fn settle_lost_uploads(&mut self, shard: &cli::Shard) -> Result<(), Failure> {
+        self.require_recorded()?;
+        let ids = Vec::from_iter(self.records.iter().map(|it| it.shard));
+        let mut sessions = Sessions::new(shard, &[])?;
+
+        lost_uploads::settle(&mut sessions, &ids, &mut self.comparison).map_err(|Unreadable(cause)| {
+            let cause = format!("nothing is removed, because the search of global rooms has failed: {cause}");
+            FleetError::Refused(ErrorCode::LossUnsettled, cause).into()
+        })
+    }
+
     fn names(&self, state: ObjectState) -> Vec<String> {
         self.comparison.objects(state).map(ToString::to_string).collect()
     }
@@ -147,7 +162,11 @@ impl Survey {
 }
 
 fn check(fleet: &mut Fleet, shard: &cli::Shard, args: &Check, yes: bool) -> Result<ExitCode, Failure> {
-    let survey = Survey::take(fleet, shard, args.node.as_deref())?;
+    let mut survey = Survey::take(fleet, shard, args.node.as_deref())?;
+    if args.remove_unknown && survey.count(ObjectState::UnknownGlobal) > 0 {
+        survey.settle_lost_uploads(shard)?;
+    }
+
     let missing = survey.names(ObjectState::Missing);
     let mut unknown = survey.names(ObjectState::Unknown);
     if args.global {
@@ -171,7 +190,8 @@ fn check(fleet: &mut Fleet, shard: &cli::Shard, args: &Check, yes: bool) -> Resu
 
     let removes = args.remove_unknown && !unknown.is_empty();
     let removed = if removes { remove(fleet, &survey, &unknown, yes)? } else { 0 };
-    let agrees = missing.is_empty() && removed == unknown.len();
+    let undecided = if args.global { 0 } else { survey.count(ObjectState::UnknownGlobal) };
+    let agrees = missing.is_empty() && removed == unknown.len() && undecided == 0;
 
     if args.json {
         let mut result = object!({
@@ -184,6 +204,13 @@ fn check(fleet: &mut Fleet, shard: &cli::Shard, args: &Check, yes: bool) -> Resu
         println!("{result}");
     } else if removes {
         println!("removed {removed} of {} unknown objects", unknown.len());
+    }
+
+    if args.remove_unknown && undecided > 0 {
+        eprintln!(
+            "{undecided} objects are kept, because a peer may still return their messages: repeat the command once the \
+             relays have caught up, and give --global if their rooms no longer exist"
+        );
     }
     Ok(if agrees { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -256,6 +256,10 @@ pub enum Action {
     },
     /// Lists the ids of a shard's attachments.
     Attachments,
+    /// Gives this object back to a message that has returned from a peer.
+    StoreReclaim {
+        object: String,
+    },
     /// Records the store that has this marker.
     StoreAdopt {
         marker: String,
@@ -284,7 +288,10 @@ impl Action {
             Self::Backup { .. } | Self::BackupDirectory { .. } => &["backup"],
             Self::BackupFetch | Self::SurvivorFetch { .. } => &["backup-fetch"],
             Self::StoreList | Self::Attachments => &["backup", "recover"],
-            Self::StoreTakeOver { .. } | Self::StoreRemove { .. } | Self::StoreAdopt { .. } => &["recover"],
+            Self::StoreTakeOver { .. }
+            | Self::StoreRemove { .. }
+            | Self::StoreReclaim { .. }
+            | Self::StoreAdopt { .. } => &["recover"],
             Self::BackupUpload { .. } => &["recover"],
             Self::CreateDirectory | Self::ShardAdd { .. } | Self::ShardRemove { .. } => &["shard"],
             Self::TenantCreate { .. } | Self::TenantSplit { .. } | Self::TenantSplitCancel { .. } => {

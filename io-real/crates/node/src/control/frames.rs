@@ -11,7 +11,7 @@ use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::REQUEST_HEADER;
 use tigerchat_core::wire::frame::{Command, FrameHeader};
 use tigerchat_core::wire::rooms::{self, Asker, RoomCommand, RoomQuery};
-use tigerchat_core::wire::stores::{AttachmentPage, RecordChange, witness_marker};
+use tigerchat_core::wire::stores::{AttachmentPage, ObjectName, RecordChange, witness_marker};
 use tigerchat_core::wire::webhooks::{Order, webhook_of};
 
 use crate::audit::statement::Action;
@@ -78,8 +78,11 @@ fn command(commands: &[u8]) -> Option<Action> {
                 (webhook_of(it.room)?, Order::decode(it.body)?);
             Action::WebhookOrder { tenant: tenant.0, webhook: webhook.into(), room: room.into(), seq, skip }
         }
-        rooms::Action::Attachment(..) => Action::StoreAdopt {
-            marker: witness_marker(RecordChange::of(&command.action)?.new.witness.get()),
+        rooms::Action::Attachment(..) => match ObjectName::reclaimed_by(&command.action) {
+            Some(object) => Action::StoreReclaim { object: object.to_string() },
+            None => Action::StoreAdopt {
+                marker: witness_marker(RecordChange::of(&command.action)?.new.witness.get()),
+            },
         },
         rooms::Action::Grow(sizes) => Action::Capacity { sizes: sizes.to_array() },
         rooms::Action::Revoke(it, keep_s) => {

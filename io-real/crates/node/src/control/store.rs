@@ -19,8 +19,8 @@ impl From<StoreError> for Refusal {
     }
 }
 
-fn describe(StoredObject { name, modified_ms, is_hidden, content, .. }: StoredObject) -> Value {
-    object!({"name": name, "modified_ms": modified_ms, "hidden": is_hidden, "content": content})
+fn describe(StoredObject { name, size, modified_ms, is_hidden, content }: StoredObject) -> Value {
+    object!({"name": name, "size": size, "modified_ms": modified_ms, "hidden": is_hidden, "content": content})
 }
 
 impl Control {

@@ -148,4 +148,10 @@ def clean_up(stage: Stage) -> None:
             path.unlink()
         wait_until("no abandoned file is reported", lambda: "abandoned" not in str(site.status()["advice"]))
 
-    site.ctl("attachments", "check", "--remove-unknown", "--yes")
+    def is_settled() -> bool:
+        command = site.command("attachments", "check", "--remove-unknown", "--yes")
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=3 * PATIENCE)
+        assert done.returncode == 0 or "a peer may still return" in done.stderr, done.stdout + done.stderr
+        return done.returncode == 0
+
+    wait_until("the files of the global room are settled", is_settled)

@@ -33,7 +33,7 @@ pub(super) struct Custody {
     forked_by: Option<Operation>,
     /// While a check is due: no shard can have lost an upload whose URL ends after this time, in Unix milliseconds.
     lost_until: Option<u64>,
-    has_lost_history: bool,
+    pub(super) has_lost_history: bool,
 }
 
 impl Default for Custody {
@@ -174,15 +174,7 @@ impl World<'_> {
         }
         let Some(lost_until) = self.store().custody.lost_until else { return true };
 
-        let mut comparison = Comparison::new(self.config.cluster);
-        for shard in self.cluster.seen.directory.data_shards() {
-            let Some(leader) = self.current_leader(shard.id) else { return false };
-            let state = self.view_of(leader).expect("it leads");
-            // A new primary may have yet to execute an upload that its predecessor has acknowledged.
-            if state.commit < state.op || self.list_attachments(leader, &mut comparison).is_none() {
-                return false;
-            }
-        }
+        let Some(mut comparison) = self.list_shards() else { return false };
 
         let now_ms = unix_ms(self.now);
         let store = self.store();
@@ -202,6 +194,20 @@ impl World<'_> {
             }
         }
         true
+    }
+
+    /// A comparison with the rows of all shards, and no objects yet.
+    pub(super) fn list_shards(&self) -> Option<Comparison> {
+        let mut comparison = Comparison::new(self.config.cluster);
+        for shard in self.cluster.seen.directory.data_shards() {
+            let leader = self.current_leader(shard.id)?;
+            let state = self.view_of(leader).expect("it leads");
+            // A new primary may have yet to execute an upload that its predecessor has acknowledged.
+            if state.commit < state.op || self.list_attachments(leader, &mut comparison).is_none() {
+                return None;
+            }
+        }
+        Some(comparison)
     }
 
     /// The sizes of a tenant's unused uploads that wait for the peers of a global room. Only a fork or a restore allows any.
