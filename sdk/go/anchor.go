@@ -29,6 +29,7 @@ func (l *loader) jump(wanted *Anchor) error {
 	}
 
 	use := func(page HistoryPage) {
+		l.state.enterCluster(l.cluster)
 		l.state.reset(page)
 		if query.AroundUnread {
 			marker = page.Read

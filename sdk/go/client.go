@@ -123,6 +123,7 @@ type Client struct {
 	// cluster and floors keep reads from going back in time after a reconnect.
 	cluster       string
 	floors        map[uint32]uint64
+	histories     histories
 	subscriptions map[string][]*Subscription
 	badges        badges
 	blocks        blockList

@@ -23,7 +23,7 @@ func (t *Timeline) takeForCheck(marker Message) (isTaken bool) {
 		h := &t.state.hidden
 		needsCheck := h.reached == 0 || h.reached < h.lastPossible
 		isTaken = t.options.NoReplies && (hasAttention || t.view.isCached) && (needsCheck || marker.Read <= h.reached)
-		if isTaken && marker.KnownEpoch == t.state.epoch && (marker.Read > h.wanted || h.hasFailed) {
+		if isTaken && marker.sharesNumbers(t.markerAt(0)) && (marker.Read > h.wanted || h.hasFailed) {
 			h.wanted = max(h.wanted, marker.Read)
 			t.resumeMarker()
 		}
@@ -34,7 +34,7 @@ func (t *Timeline) takeForCheck(marker Message) (isTaken bool) {
 // resumeMarker checks the marker that is held, if there is one. The caller holds the view's lock.
 func (t *Timeline) resumeMarker() {
 	h := &t.state.hidden
-	marker := Message{Room: t.room, Read: h.wanted, KnownEpoch: t.state.epoch}
+	marker := t.markerAt(h.wanted)
 	if marker.Read <= h.reached {
 		return
 	}
@@ -45,7 +45,7 @@ func (t *Timeline) resumeMarker() {
 		isReached, err := t.client.markSeen(t.client.ctx, marker)
 		t.view.locked(func() {
 			h.hasFailed = err != nil
-			if isReached && t.state.epoch == marker.KnownEpoch && marker.Read <= h.wanted {
+			if isReached && marker.sharesNumbers(t.markerAt(0)) && marker.Read <= h.wanted {
 				h.reached = max(h.reached, marker.Read)
 			}
 		})

@@ -83,6 +83,7 @@ func (l *lane) take() *Pending {
 	}
 	next := l.queue[0]
 	l.queue[0], l.queue = nil, l.queue[1:]
+	l.outbox.client.histories.bindLate(&next.message)
 	return next
 }
 
@@ -150,11 +151,12 @@ func (p *Pending) sendOn(conn *conn) (<-chan reply, error) {
 		message.Read = 0
 	}
 	return conn.start(context.Background(), conn.callSlots, "read", to, struct {
-		Room   string  `json:"room"`
-		Seq    uint64  `json:"seq,string,omitzero"`
-		Epoch  *uint64 `json:"epoch,string,omitzero"`
-		Thread uint64  `json:"thread,string,omitzero"`
-	}{message.Room, message.Read, message.Epoch, message.Parent})
+		Room    string  `json:"room"`
+		Seq     uint64  `json:"seq,string,omitzero"`
+		Epoch   *uint64 `json:"epoch,string,omitzero"`
+		Thread  uint64  `json:"thread,string,omitzero"`
+		Cluster string  `json:"cluster,omitzero"`
+	}{message.Room, message.Read, message.Epoch, message.Parent, message.Cluster})
 }
 
 // settle finishes a message if the answer is its outcome.

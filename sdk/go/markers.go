@@ -76,7 +76,12 @@ func (m *PendingMarker) Wait(ctx context.Context) (ReadMarker, error) {
 func (p *Pending) includes(marker Message) bool {
 	p.outbox.mu.Lock()
 	defer p.outbox.mu.Unlock()
-	return p.err == nil && p.message.Read >= marker.Read && p.message.KnownEpoch == marker.KnownEpoch
+	return p.err == nil && p.message.Read >= marker.Read && p.message.sharesNumbers(marker)
+}
+
+// sharesNumbers reports whether the sequence numbers of two entries of a room name the same messages.
+func (m Message) sharesNumbers(other Message) bool {
+	return m.KnownEpoch == other.KnownEpoch && m.Cluster == other.Cluster
 }
 
 // mergeMarkers drops the waiting markers that the latest includes, so that reading offline does not fill the outbox.
@@ -84,7 +89,7 @@ func (o *outbox) mergeMarkers(latest *Pending) {
 	marker := latest.Message()
 	isIncluded := func(p *Pending) bool {
 		old := p.message
-		isSameMarker := old.Parent == marker.Parent && old.KnownEpoch == marker.KnownEpoch
+		isSameMarker := old.Parent == marker.Parent && old.sharesNumbers(marker)
 		return p != latest && isSameMarker && old.Read <= marker.Read && (old.User == "" || old.owner() == marker.owner())
 	}
 	for _, old := range o.withdraw(marker.lane(), isIncluded) {

@@ -35,7 +35,8 @@ type Message struct {
 	Target uint64       `json:"target,string,omitzero"`
 	Emoji  string       `json:"emoji,omitzero"`
 	Remove bool         `json:"remove,omitzero"`
-	// Cluster is the id under which the client has seen Target. A recovery can give that number to another message.
+	// Cluster is the id under which the client has seen Target, Parent or Read. A recovery can give that number to
+	// another message.
 	Cluster string `json:"cluster,omitzero"`
 	// User and Tenant are the entry's owner, once the client knows them.
 	User   string `json:"user,omitzero"`

@@ -118,11 +118,6 @@ func (c *Client) Enqueue(ctx context.Context, room string, body any, options ...
 
 func (c *Client) enqueue(ctx context.Context, message Message) (*Pending, error) {
 	message.KnownEpoch = c.knownEpoch(message.Room)
-	if message.Method != "" {
-		c.mu.Lock()
-		message.Cluster = c.cluster
-		c.mu.Unlock()
-	}
 	return c.outbox.enqueue(ctx, &Pending{message: message, hasCaller: true})
 }
 
@@ -248,6 +243,7 @@ func (o *outbox) quiesce() {
 
 // enqueue stores a new entry, and starts to send it.
 func (o *outbox) enqueue(ctx context.Context, pending *Pending) (*Pending, error) {
+	o.client.histories.bind(&pending.message)
 	if err := o.takeTurn(ctx); err != nil {
 		return nil, err
 	}

@@ -31,7 +31,7 @@ func TestTheKeyIsStoredBeforeItIsSentAndSurvivesTheClient(t *testing.T) {
 	e.login("ada", "c1")
 	sent := e.expect("publish")
 	key := must(store.Load(e.ctx))[0].Key
-	equal(t, sent.members, object{"room": "r", "body": "<a>", "key": key, "parent": "3", "expect_seq": "0"})
+	equal(t, sent.members, object{"cluster": "c1", "room": "r", "body": "<a>", "key": key, "parent": "3", "expect_seq": "0"})
 	client.Close()
 	is(t, errorOf(pending.Wait(e.ctx)), ErrClosed)
 	is(t, errorOf(client.Enqueue(e.ctx, "r", 1)), ErrClosed)
@@ -164,7 +164,7 @@ func TestOfflineMarkersAreMerged(t *testing.T) {
 	equal(t, must(store.Load(e.ctx)), []Message{{ID: 6, Room: "r", Read: 5}})
 	e.login("ada", "c1")
 	sent := e.expect("read")
-	equal(t, sent.members, object{"room": "r", "seq": "5"})
+	equal(t, sent.members, object{"cluster": "c1", "room": "r", "seq": "5"})
 	e.reply(sent, `{"seq":"5","unread":2}`)
 	equal(t, must(first.Wait(e.ctx)), ReadMarker{Seq: 5, Unread: 2})
 }
@@ -182,7 +182,7 @@ func TestMarkAllReadMarksOnlyWhatWasReceivedOnceTheConnectionIsLost(t *testing.T
 	e.push(`"event":{"seq":"2","epoch":"12"}`)
 	e.sync(client)
 	go client.MarkAllRead(e.ctx, "r")
-	equal(t, e.expect("read").members, object{"room": "r", "epoch": "12"})
+	equal(t, e.expect("read").members, object{"cluster": "c1", "room": "r", "epoch": "12"})
 	e.login("ada", "c1")
-	equal(t, e.expect("read").members, object{"room": "r", "epoch": "12", "seq": "2"})
+	equal(t, e.expect("read").members, object{"cluster": "c1", "room": "r", "epoch": "12", "seq": "2"})
 }

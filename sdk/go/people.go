@@ -121,6 +121,12 @@ func (a API) Report(ctx context.Context, room string, seq uint64, reason string)
 	if reason != "" {
 		members["reason"] = reason
 	}
+
+	if client, isClient := a.transport.(*Client); isClient {
+		if cluster := client.histories.of(room); cluster != "" {
+			members["cluster"] = cluster
+		}
+	}
 	return invoke[Receipt](ctx, a, "report", members)
 }
 

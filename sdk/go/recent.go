@@ -42,6 +42,8 @@ type recentView struct {
 	Page    *HistoryPage    `json:"page,omitzero"`
 	Inbox   *InboxPage      `json:"inbox,omitzero"`
 	Blocked map[string]bool `json:"blocked,omitzero"`
+	// Cluster is the id under which Page was read.
+	Cluster string `json:"cluster,omitzero"`
 }
 
 // recentViews has what a new view shows until its first read. No other lock is taken while its lock is held.

@@ -43,6 +43,7 @@ func (c *Client) refreshCopy(conn *conn, key viewKey, old recentView) {
 	fresh := recentView{Used: old.Used}
 	switch {
 	case old.Page != nil:
+		fresh.Cluster = conn.session.Cluster
 		fresh.Page, err = c.readLastPage(ctx, conn, key, len(old.Page.Messages))
 	case old.Inbox != nil:
 		fresh.Inbox, err = c.readFirstRooms(ctx, *old.Inbox)

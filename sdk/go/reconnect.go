@@ -225,6 +225,7 @@ func (c *Client) connect(edge string, keys *credentials) (*conn, error) {
 
 // serve uses a connection until it ends, and returns why it did.
 func (c *Client) serve(conn *conn, edge string, keys *credentials) error {
+	c.histories.noteLogin(conn.session.Cluster)
 	c.mu.Lock()
 	c.conn, c.cluster, c.features, c.token = conn, conn.session.Cluster, conn.features, keys.token
 	c.state = State{Status: Connected, Edge: edge, Session: conn.session}

@@ -186,15 +186,20 @@ func (t *Timeline) nudge() {
 // With NoReplies, the marker waits before a mention in a reply until that thread is read. If there may be one, MarkRead
 // returns at once, and the marker enters the outbox when the server has answered.
 func (t *Timeline) MarkRead(ctx context.Context) error {
-	marker := Message{Room: t.room, Parent: t.options.Thread}
+	var marker Message
 	var last *Pending
-	t.view.locked(func() { marker.Read, marker.KnownEpoch, last = t.state.readSeq(), t.state.epoch, t.marker })
+	t.view.locked(func() { marker, last = t.markerAt(t.state.readSeq()), t.marker })
 	if marker.Read == 0 || last != nil && last.includes(marker) || t.takeForCheck(marker) {
 		return context.Cause(t.view.ctx)
 	}
 	pending, err := t.client.outbox.enqueue(ctx, &Pending{message: marker})
 	t.view.locked(func() { t.marker = pending })
 	return err
+}
+
+// markerAt needs the view's lock.
+func (t *Timeline) markerAt(seq uint64) Message {
+	return Message{Room: t.room, Parent: t.options.Thread, Read: seq, KnownEpoch: t.state.epoch, Cluster: t.state.cluster}
 }
 
 // LoadOlder adds a page if the timeline has older messages. Offline, it waits until ctx ends.
@@ -241,7 +246,8 @@ func (t *Timeline) key() viewKey {
 
 // restore starts with the recent copy, if there is one for the place at which the timeline opens.
 func (t *Timeline) restore() {
-	page := t.client.recent.get(t.key()).Page
+	kept := t.client.recent.get(t.key())
+	page := kept.Page
 	if page == nil {
 		return
 	}
@@ -252,7 +258,9 @@ func (t *Timeline) restore() {
 
 	// What the user writes while they see this room must not reach a later room of its name.
 	t.client.epochs.learn(t.room, page.Epoch, 0)
+	t.client.histories.noteShown(t.room, kept.Cluster)
 	t.view.change(func() {
+		t.state.enterCluster(kept.Cluster)
 		t.state.reset(*page)
 		t.view.showCached()
 	})
@@ -260,10 +268,10 @@ func (t *Timeline) restore() {
 
 // keep makes the last page the recent copy.
 func (t *Timeline) keep() {
-	var page *HistoryPage
-	t.view.locked(func() { page = t.state.lastPage(t.options.PageSize) })
-	if page != nil {
-		t.client.recent.put(t.key(), recentView{Page: page})
+	var kept recentView
+	t.view.locked(func() { kept = recentView{Page: t.state.lastPage(t.options.PageSize), Cluster: t.state.cluster} })
+	if kept.Page != nil {
+		t.client.recent.put(t.key(), kept)
 	}
 }
 

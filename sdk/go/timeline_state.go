@@ -136,6 +136,9 @@ type timelineState struct {
 	omitsReplies, hasNotices bool
 	features                 []string
 
+	// cluster is the id under which the rows were read.
+	cluster string
+
 	epoch uint64
 	rows  []row
 	more  [2]bool
@@ -255,6 +258,14 @@ func (s *timelineState) clear() {
 	s.applied = 0
 	s.dropChanges(func(Receipt) bool { return true })
 	s.unconfirmed = slices.DeleteFunc(s.unconfirmed, func(item *unconfirmed) bool { return item.status == MessageSent })
+}
+
+// enterCluster drops a marker that waits for the messages of another history.
+func (s *timelineState) enterCluster(cluster string) {
+	if cmp.Or(s.cluster, cluster) != cluster {
+		s.hidden = hiddenMentions{}
+	}
+	s.cluster = cluster
 }
 
 // reset starts again from any page. The messages that stay keep their ids.

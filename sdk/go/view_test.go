@@ -160,7 +160,7 @@ func TestATimelineMarksEachMessageOnce(t *testing.T) {
 	timeline := e.timeline(client)
 	equal(t, []error{timeline.MarkRead(e.ctx), timeline.MarkRead(e.ctx)}, []error{nil, nil})
 	sent := e.expect("read")
-	equal(t, sent.members, object{"room": "r", "seq": "5", "epoch": "3"})
+	equal(t, sent.members, object{"cluster": "c1", "room": "r", "seq": "5", "epoch": "3"})
 	e.reply(sent, "{}")
 	equal(t, client.Flush(e.ctx), nil)
 }

@@ -106,6 +106,9 @@ fn a_change_of_a_lost_message_does_not_reach_the_message_that_has_its_sequence()
     for (method, mut params) in [
         ("edit", json!({"room": "team", "body": "edited"})),
         ("react", json!({"room": "team", "emoji": "+1"})),
+        ("read", json!({"room": "team"})),
+        ("read", json!({"room": "team", "thread": kept})),
+        ("report", json!({"room": "team"})),
         ("erase", json!({"room": "team"})),
     ] {
         let mut error_of = |seq, cluster| {
@@ -118,6 +121,46 @@ fn a_change_of_a_lost_message_does_not_reach_the_message_that_has_its_sequence()
         assert_eq!(error_of(kept, CLUSTER), None, "{method}");
         assert_eq!(error_of(reused, FORKED), None, "{method}");
     }
+}
+
+#[test]
+fn a_reply_to_a_lost_message_does_not_join_the_message_that_has_its_sequence() {
+    let mut harness = harness();
+    let (mut ada, _) = team(&mut harness);
+    let kept = ada.send(&mut harness, "team", "kept");
+    lose(&mut harness, |harness| ada.send_many(harness, "team", "lost", 1));
+    let mut ada = harness.user(0, "ada");
+    let reused = ada.send(&mut harness, "team", "new");
+
+    let mut error_of = |parent, cluster| {
+        let reply = json!({"room": "team", "body": "yes", "parent": parent, "cluster": hex(cluster)});
+        ada.call(&mut harness, "publish", reply).err().map(|error| error["name"].clone())
+    };
+    assert_eq!(error_of(reused, CLUSTER), Some(json!("position_retracted")));
+    assert_eq!(error_of(kept, ClusterId(7)), Some(json!("position_retracted")));
+    assert_eq!(error_of(reused + 1, CLUSTER), Some(json!("parent_unknown")));
+    assert_eq!(error_of(kept, CLUSTER), None);
+    assert_eq!(error_of(reused, FORKED), None);
+    assert_eq!(error_of(0, ClusterId(7)), None);
+}
+
+#[test]
+fn a_stored_reply_is_acknowledged_although_its_parent_is_past_the_fork() {
+    let mut harness = harness();
+    let (mut ada, _) = team(&mut harness);
+    let certain_op = harness.cluster.view(0).commit;
+    let parent = ada.send(&mut harness, "team", "survives");
+    let reply = |key| json!({"room": "team", "body": 1, "parent": parent, "idempotency_key": key, "cluster": hex(CLUSTER)});
+    let first = ada.ok(&mut harness, "publish", reply("stored"));
+
+    announce(&mut harness, SHARD, certain_op);
+    harness.pass(1_500);
+    let mut ada = harness.user(0, "ada");
+
+    let again = ada.ok(&mut harness, "publish", reply("stored"));
+    assert_eq!(again["seq"], first["seq"]);
+    assert_eq!(again["duplicate"], true);
+    assert_eq!(ada.call(&mut harness, "publish", reply("new")).unwrap_err()["name"], "position_retracted");
 }
 
 #[test]

@@ -68,7 +68,7 @@ export class Calls {
       if (state.status === "closed") throw closedError(state.error);
       if (this.#calls.size >= CALLS_MAX) throw new ClientError("queue_full", `${CALLS_MAX} calls are unanswered`);
       checkConditions(method, params);
-      const copy = snapshot(params);
+      const copy = snapshot(method === "report" ? { cluster: this.#connection.seenCluster, ...params } : params);
       const epoch = this.#connection.epochs.get((copy as { room?: string }).room);
       const abort = (): void => call.settle(abortReason(signal!), true);
       const deadline = setTimeout(() => call.settle(timeoutError(method, this.#connection, call.lastError), true), this.#deadline);

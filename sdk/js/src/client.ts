@@ -87,6 +87,11 @@ function publishParams(room: string, body: unknown, options: PublishOptions): Pa
   return { room, ...content(body, attachments), parent, mentions, mention_room, expect_seq, epoch };
 }
 
+interface MarkerConditions extends Pick<Conditions, "epoch"> {
+  /** The cluster id under which `seq` was received. By default, the client uses the one that it knows. */
+  cluster?: string;
+}
+
 /** A user's connection to a cluster. It connects at once, and reconnects until it is closed. */
 export class Client extends Api {
   /** The live list of the users whom this user has blocked. */
@@ -137,7 +142,7 @@ export class Client extends Api {
         this.recent.update();
         this.#connection.release();
       },
-      storedEpoch: (room) => this.recent.epochOf(room),
+      storedView: (room) => this.recent.windowOf(room),
     });
 
     this.#stopVisibility = onVisibilityChange(() => this.#events.emit("background", undefined));
@@ -240,13 +245,13 @@ export class Client extends Api {
   }
 
   /** Moves the read marker through the outbox. Without `seq` it moves to the head or, while offline, to the last head received. */
-  override read(room: string, seq?: U64Like, conditions?: Pick<Conditions, "epoch">): Promise<Result<"read">> {
-    return this.#moveMarker({ room, seq, ...only(conditions) });
+  override read(room: string, seq?: U64Like, conditions?: MarkerConditions): Promise<Result<"read">> {
+    return this.#moveMarker({ room, seq, ...only(conditions) }, conditions?.cluster);
   }
 
   /** Like `read`, for the marker of one thread. */
-  override readThread(room: string, thread: U64Like, seq?: U64Like, conditions?: Pick<Conditions, "epoch">): Promise<Result<"read">> {
-    return this.#moveMarker({ room, thread, seq, ...only(conditions) });
+  override readThread(room: string, thread: U64Like, seq?: U64Like, conditions?: MarkerConditions): Promise<Result<"read">> {
+    return this.#moveMarker({ room, thread, seq, ...only(conditions) }, conditions?.cluster);
   }
 
   override async userSet(change: ProfileChange): Promise<Result<"user_set">> {
@@ -332,12 +337,12 @@ export class Client extends Api {
     return this.#outbox.add(method, params);
   }
 
-  async #moveMarker(params: Params<"read">): Promise<Result<"read">> {
+  async #moveMarker(params: Params<"read">, cluster?: string): Promise<Result<"read">> {
     const { link, heads, login } = this.#connection;
     const { room, seq, thread } = params;
     const seen = seq ?? heads.get(room);
     if (seq !== undefined || Number(seen) > 0) {
-      return this.#outbox.add("read", { ...params, seq: seen }, { toHeadOn: seq === undefined ? link : undefined });
+      return this.#outbox.add("read", { ...params, seq: seen }, { cluster, toHeadOn: seq === undefined ? link : undefined });
     }
     if (link || !login) return this.call("read", params);
 

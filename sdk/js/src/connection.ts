@@ -84,6 +84,8 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push; to
   user?: string;
   tenant?: number;
   cluster?: string;
+  /** The id of the last login. Until the next one, the application has seen no later history. */
+  seenCluster?: string;
   /** The ids that the cluster had before its recoveries. */
   #formerClusters = new Set<string | undefined>();
   #floors: Record<string, string> = {};
@@ -216,7 +218,7 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push; to
     this.link = link;
     this.login = login;
     this.features = session.features ?? [];
-    this.cluster = session.cluster;
+    this.seenCluster = this.cluster = session.cluster;
     this.#failuresBeforeLogin = this.#failures;
     this.#failures = this.#refusedTokens = 0;
 

@@ -39,7 +39,7 @@ test("markers set offline merge into one, which covers only what was seen", asyn
   await socket.cut();
   const reads = Promise.all([client.read("r", 1), client.read("r")]);
   const command = (await connect()).take("read");
-  assert.deepEqual(command.params, { room: "r", seq: "2" });
+  assert.deepEqual(command.params, { cluster: "c1", room: "r", seq: "2" });
   await command.reply({ unread: 3 });
   assert.deepEqual(await reads, [{ unread: 3 }, { unread: 3 }]);
 });

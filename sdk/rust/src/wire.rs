@@ -337,6 +337,9 @@ pub struct PublishRequest {
     /// Mentions everyone in the room. It needs a moderator, an owner or a server token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mention_room: Option<bool>,
+    /// The cluster id under which the client has seen `parent`. A reply to an entry past a later fork is refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -490,6 +493,9 @@ pub struct ReadRequest {
     /// Moves only the marker of the thread with this parent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub thread: Option<u64>,
+    /// The cluster id under which the client has seen `seq` and `thread`. An entry past a later fork is not marked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]
@@ -722,6 +728,9 @@ pub struct ReportRequest {
     /// The epoch that the room must have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
+    /// The cluster id under which the client has seen `seq`. An entry past a later fork is not reported.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, serde::Serialize)]

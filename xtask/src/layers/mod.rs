@@ -71,6 +71,7 @@ const CLIENT: Order = &[
     &["calls", "connection", "outbox", "subscription"],
     &["cursor", "key_search"],
     &["chain", "context", "roster"],
+    &["histories"],
     &["conditions", "config", "lineage", "output"],
     &["frames"],
     &["summary"],

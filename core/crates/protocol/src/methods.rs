@@ -157,7 +157,7 @@ methods! {
     // method       name              scope      access        feature       facts
     //  fields
     Publish         publish           Room       Write         ()            (Keyed Queued Conditional)
-        [room key body parent expect_seq epoch idempotency_key mentions basis attachments mention_room]
+        [room key body parent expect_seq epoch idempotency_key mentions basis attachments mention_room cluster]
     Connect         connect           Connection Any           ()            (Reserved)
         [token floor floors cluster]
     Refresh         refresh           Connection Any           ()            (Reserved)
@@ -214,13 +214,13 @@ methods! {
     Rooms           rooms             Tenant     Any           ()            (Repeatable)
         [before limit floor floors consistency hidden fail_fast]
     Read            read              Room       Read          ()            (Conditional Repeatable)
-        [room seq epoch thread]
+        [room seq epoch thread cluster]
     Changes         changes           Tenant     Backend       (Changes)     (Repeatable)
         [after prefix limit wait_ms global]
     InboxSet        inbox_set         Room       Read          (People)      (Conditional Repeatable)
         [room hidden until_message silenced epoch notify]
     Report          report            Room       Read          (People)      (Keyed Conditional ForeignReply)
-        [room key idempotency_key seq reason epoch]
+        [room key idempotency_key seq reason epoch cluster]
     UserSet         user_set          Tenant     Any           (People)      (Repeatable)
         [user name avatar meta]
     Users           users             Tenant     Any           (People)      (Repeatable)

@@ -34,7 +34,7 @@ pub(crate) struct Command<'a> {
     /// Empty unless the method applies to a room.
     pub(crate) room: Cow<'a, str>,
     pub(crate) conditions: Conditions,
-    /// The cluster id under which the client has seen the entry that the command changes.
+    /// The cluster id under which the client has seen the entry that the command names.
     pub(crate) seen_in: Option<ClusterId>,
     pub(crate) request: Request<'a>,
 }
@@ -86,8 +86,14 @@ impl<'a> Command<'a> {
                 conditions.head = members.number("expect_seq")?;
             }
         }
-        let changes_entry = matches!(method, Method::Edit | Method::Erase | Method::React);
-        let seen_in = if changes_entry { super::validate::cluster(members)? } else { None };
+        let names_entry = match &request {
+            Request::Publish(message, ..) => message.parent > 0,
+            Request::Read { seq } => seq.is_some_and(|seq| seq > 0),
+            _ => {
+                matches!(method, Method::Edit | Method::Erase | Method::React | Method::Read | Method::Report)
+            }
+        };
+        let seen_in = if names_entry { super::validate::cluster(members)? } else { None };
         if id == 0 && method != Method::Ping {
             return Err(Refusal::bad_id());
         }

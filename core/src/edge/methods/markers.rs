@@ -10,6 +10,9 @@ use crate::wire::rooms::{Action, FeedCounts, Guard, Marker, RoomQuery, Unresolve
 impl Call<'_> {
     /// Moves the user's read marker, by default to the room's head. `from_feed` has the feed's counts, with their op.
     pub(crate) fn mark_read(&mut self, seq: Option<u64>, from_feed: Option<(FeedCounts, u64)>) -> Served {
+        if self.conditions.kept_op.is_some() {
+            return self.look_up_marked(None, seq);
+        }
         if !self.upstream.support.rules().resolves_markers {
             return self.query_marker(seq);
         }
@@ -50,7 +53,36 @@ impl Call<'_> {
 
     pub(crate) fn mark_thread_read(&mut self, thread: u64, seq: Option<u64>) -> Served {
         self.require_attention()?;
+        if self.conditions.kept_op.is_some() {
+            return self.look_up_marked(Some(thread), seq);
+        }
         self.submit(Action::Person(self.subject(), PersonChange::ReadThread { thread, seq }), self.guard())
+    }
+
+    /// Reads the last entry that a marker from before a fork names. If the fork has kept it, it has kept the earlier ones.
+    fn look_up_marked(&mut self, thread: Option<u64>, seq: Option<u64>) -> Served {
+        let last = seq.max(thread).unwrap_or_default();
+        self.look_up(Step::MarkedEntry { thread, seq }, last, 1)
+    }
+
+    pub(super) fn mark_kept_entry(
+        &mut self,
+        thread: Option<u64>,
+        seq: Option<u64>,
+        answer: &Answer<'_>,
+    ) -> Served {
+        // A marker within what retention has removed hides no message.
+        if let Err(refusal) = self.entry_read(answer)
+            && refusal.error != ErrorCode::PositionGone
+        {
+            return Err(refusal);
+        }
+
+        self.conditions.kept_op = None;
+        match thread {
+            Some(thread) => self.mark_thread_read(thread, seq),
+            None => self.mark_read(seq, None),
+        }
     }
 
     /// Asks a replica for the counts of a marker that the shard does not resolve.

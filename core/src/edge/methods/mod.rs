@@ -80,6 +80,7 @@ impl<'a> Call<'a> {
             (Step::RemoveFile(file, key, edit), _) => self.submit_file_removal(file, key, edit, &answer),
             (Step::Download(download), _) => self.finish_download(&download, answer),
             (Step::Read, _) => self.submit_marker(answer),
+            (Step::MarkedEntry { thread, seq }, _) => self.mark_kept_entry(thread, seq, &answer),
             (Step::Receipt(_), Some(error @ ErrorCode::Unsupported)) => Err(Refusal::because(
                 error,
                 "the replicas have no keys: receipts need a cluster that `tigerchat init` has made",
@@ -274,7 +275,8 @@ impl<'a> Call<'a> {
         if !self.upstream.session.can_hold(command) {
             return Err(ErrorCode::BodyTooLarge);
         }
-        self.upstream.submit_in_order(self.env, command, Waiter { connection, id, what })?;
+        let waiter = Waiter { connection, id, what };
+        self.upstream.submit_in_order(self.env, command, waiter, self.conditions.kept_op)?;
         client.begin_write(what.opens_room(), self.env.now.mono);
         Ok(())
     }

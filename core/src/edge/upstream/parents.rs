@@ -47,6 +47,8 @@ struct Write {
     state: State,
     /// Its parent was not found. An earlier write may add it, so it is read again when those are answered.
     is_second_read: bool,
+    /// A parent after this op is past a fork, and may be another message than the one that the client has seen.
+    kept_op: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +71,10 @@ fn as_reply<'a>(command: &'a Guarded<'a>) -> Option<&'a Publish<'a>> {
     }
 }
 
+fn retracted(seq: u64) -> Finding {
+    Finding::Refusal(ErrorCode::PositionRetracted, seq)
+}
+
 fn with_finding(command: Guarded<'_>, finding: Finding) -> Guarded<'_> {
     Guarded { guard: Some(Guard { finding, ..command.guard.unwrap_or_default() }), ..command }
 }
@@ -85,6 +91,10 @@ impl Parked {
         let Some(write) = queue.writes.iter_mut().find(|write| write.number == number) else { return };
         write.state = match answer.map(|answer| answer.entries().next()) {
             None => State::Unread,
+            // The shard refuses it, because only the shard knows whether an earlier attempt was stored.
+            Some(Some(it)) if write.kept_op.is_some_and(|kept| it.op > kept) => {
+                State::Ready(Some(retracted(it.seq)))
+            }
             Some(Some(it)) => {
                 State::Ready(Some(Finding::Parent { epoch: it.epoch, is_message: it.kind == KIND_MESSAGE }))
             }
@@ -117,10 +127,11 @@ impl Upstream {
         env: &Env,
         command: &Guarded<'_>,
         waiter: Waiter,
+        kept_op: Option<u64>,
     ) -> Result<(), ErrorCode> {
         let needs_parent = as_reply(command).is_some() && !self.support.is_lenient();
         if needs_parent || self.parked.queues.contains_key(&waiter.connection) {
-            return self.park(env, command, waiter, needs_parent);
+            return self.park(env, command, waiter, needs_parent, kept_op);
         }
         if self.submit(env, command, waiter) { Ok(()) } else { Err(ErrorCode::Overloaded) }
     }
@@ -140,8 +151,10 @@ impl Upstream {
         command: &Guarded<'_>,
         waiter: Waiter,
         needs_parent: bool,
+        kept_op: Option<u64>,
     ) -> Result<(), ErrorCode> {
-        if needs_parent && !self.session.can_hold(&with_finding(*command, NOT_FOUND)) {
+        let largest = if kept_op.is_some() { retracted(0) } else { NOT_FOUND };
+        if needs_parent && !self.session.can_hold(&with_finding(*command, largest)) {
             return Err(ErrorCode::BodyTooLarge);
         }
         let (parked, size) = (&mut self.parked, command.size());
@@ -156,7 +169,15 @@ impl Upstream {
         parked.last_number += 1;
         let (number, since) = (parked.last_number, env.now.mono);
         let state = if needs_parent { State::Unread } else { State::Ready(None) };
-        queue.writes.push_back(Write { number, encoded, waiter, since, state, is_second_read: false });
+        queue.writes.push_back(Write {
+            number,
+            encoded,
+            waiter,
+            since,
+            state,
+            is_second_read: false,
+            kept_op,
+        });
         Ok(())
     }
 

@@ -155,6 +155,7 @@ pub(crate) enum Step {
     Open(Waiting),
     Signal(Box<str>),
     Read,
+    MarkedEntry { thread: Option<u64>, seq: Option<u64> },
     KeySearch(KeySearch),
     Receipt(Signatures),
     Members { limit: u32 },

@@ -475,6 +475,8 @@ pub struct PublishRequest {
     pub attachments: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "60")]
     pub mention_room: ::core::option::Option<bool>,
+    #[prost(string, optional, tag = "13")]
+    pub cluster: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EditRequest {
@@ -584,6 +586,8 @@ pub struct ReadRequest {
     pub epoch: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "60")]
     pub thread: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "13")]
+    pub cluster: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PresenceRequest {
@@ -740,6 +744,8 @@ pub struct ReportRequest {
     pub reason: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint64, optional, tag = "14")]
     pub epoch: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "13")]
+    pub cluster: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UserExportRequest {
@@ -2058,12 +2064,12 @@ source!(RoomDeleteRequest: room key idempotency_key epoch expect_seq);
 source!(MembersRequest: room after limit floors consistency);
 source!(MemberSetRequest: room key idempotency_key user role muted epoch expect_seq);
 source!(MemberRemoveRequest: room key idempotency_key user epoch expect_seq);
-source!(PublishRequest: room key idempotency_key body parent expect_seq epoch mentions basis attachments mention_room);
+source!(PublishRequest: room key idempotency_key body parent expect_seq epoch mentions basis attachments mention_room cluster);
 source!(EditRequest: room key idempotency_key seq body epoch expect_seq mentions basis cluster);
 source!(EraseRequest: room key idempotency_key seq epoch expect_seq cluster);
 source!(ReactRequest: room key idempotency_key seq emoji remove epoch expect_seq cluster);
 source!(HistoryRequest: room thread from before around since_time until_time limit current floors consistency epoch order after replies around_unread fail_fast);
-source!(ReadRequest: room seq epoch thread);
+source!(ReadRequest: room seq epoch thread cluster);
 source!(PresenceRequest: room after limit floors consistency);
 source!(ReceiptRequest: room seq floors consistency epoch);
 source!(ChangesRequest: after prefix limit wait_ms global);
@@ -2077,7 +2083,7 @@ source!(UsersRequest: users floors consistency);
 source!(BlockRequest: user);
 source!(BlocksRequest: after limit floors consistency);
 source!(InboxSetRequest: room hidden until_message silenced epoch notify);
-source!(ReportRequest: room key idempotency_key seq reason epoch);
+source!(ReportRequest: room key idempotency_key seq reason epoch cluster);
 source!(UserExportRequest: user after);
 source!(UserDeleteRequest: user key idempotency_key erase keep_settings appoint_owners);
 source!(UserDeletionRequest: user after rooms_after);

@@ -58,7 +58,7 @@ impl Call {
     fn fault_of(&self, now: Instant, command: &Command, has_conditions: bool) -> Option<&'static str> {
         let method = &*command.method;
         let mut params = command.params.clone();
-        params.as_object_mut()?.retain(|name, _| name != "key" && name != "epoch");
+        params.as_object_mut()?.retain(|name, _| !["key", "epoch", "cluster"].contains(&name.as_str()));
         let is_bound = number(&command.params["epoch"]) >= self.known_epoch;
         let is_safe_to_repeat = method != "room_delete" || (self.key.is_some() && has_conditions);
 

@@ -77,6 +77,7 @@ impl Conduct {
     pub(super) fn on_command(&mut self, now: Instant, command: &Command) -> Result<(), String> {
         let Command { method, params, .. } = command;
         let is_early = command.key().and_then(|key| self.connection.retry_from.get(key)) > Some(&now);
+        let names_entry = number(&params["seq"]).max(number(&params["parent"])) > 0;
         let needs_people = !items(&params["mentions"]).is_empty() || params["markers"] == true;
         let is_busy =
             |other: &Command| other.method.ends_with("subscribe") && other.params["room"] == params["room"];
@@ -88,6 +89,9 @@ impl Conduct {
             _ if needs_people && !self.has_feature("people") => Some("to a server without `people`".into()),
             _ if !params["epoch"].is_null() && !self.has_feature("conditions") => {
                 Some("to a server without `conditions`".into())
+            }
+            "publish" | "edit" | "react" | "erase" | "read" if names_entry && params["cluster"].is_null() => {
+                Some("without the cluster id of its number".into())
             }
             "history" if !params["since_time"].is_null() && !self.is_complete_search(params) => {
                 Some("in search of a key, and may miss its entry".into())

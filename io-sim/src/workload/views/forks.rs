@@ -107,6 +107,9 @@ impl Forks {
             return self.check_id(turn, take_id(params)?);
         }
 
+        // The real shard has lost nothing, so each number of a write still names its entry.
+        take_id(params);
+
         let room = text(&params["room"]).to_owned();
         self.check_position(turn, room, params.get_mut("since")?)
     }

@@ -208,6 +208,8 @@ impl Proxy {
     pub(super) fn send(&mut self, turn: &mut Turn<'_, '_>, mut frame: String, command: Option<Command>) {
         let Some(socket) = self.link.socket.filter(|_| !self.link.is_silent) else { return };
         let Some(mut command) = command else { return turn.world.write_socket(socket, frame) };
+        let may_have_id =
+            ["connect", "subscribe"].contains(&&*command.method) || command.params.get("cluster").is_some();
         let refusal = self.refusal(turn, &command).or_else(|| self.forks.as_mut()?.check(turn, &mut command));
         if let Some(error) = refusal {
             return self.link.inputs.push_back(Input::of(json!({"id": command.id, "error": error})));
@@ -215,7 +217,7 @@ impl Proxy {
         if let Some(reply) = signed_url(&command) {
             return self.link.inputs.push_back(Input::of(reply));
         }
-        if self.forks.is_some() && ["connect", "subscribe"].contains(&&*command.method) {
+        if self.forks.is_some() && may_have_id {
             frame = command.frame();
         }
 

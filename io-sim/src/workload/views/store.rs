@@ -86,6 +86,13 @@ impl Item {
         number(&self.params["thread"])
     }
 
+    /// The parameters never change, except that a write from before the first connection gains its `cluster`.
+    fn is_saved_as(&self, write: &QueuedWrite) -> bool {
+        let cluster = &Self::new(write.clone()).params["cluster"];
+        let unbound = write.params.as_str().replace(&format!(r#","cluster":{cluster}"#), "");
+        self.write.params == write.params || self.write.params.as_str() == unbound
+    }
+
     fn is_sent_as(&self, command: &Command) -> bool {
         let own_key = self.params["key"].as_str().map(str::to_owned);
         self.write.key.is_some_and(|key| command.key() == Some(&own_key.unwrap_or(Hex(&key).to_string())))
@@ -243,11 +250,12 @@ impl Store {
     pub(super) fn save(&mut self, turn: &mut Turn<'_, '_>, write: QueuedWrite) -> Result<(), String> {
         let Some(item) = self.items.get_mut(&write.ticket) else { return self.add(turn, Item::new(write)) };
         let keeps_key = item.write.key.is_some_and(|key| !self.forgotten.contains(&key));
-        if item.write.params != write.params || keeps_key {
+        if !item.is_saved_as(&write) || keeps_key {
             return Err(format!("replaces {:?} in its store with {write:?}", item.write));
         }
 
         self.keys.extend(item.body().zip(write.key));
+        item.params = write.params.parse().expect("it is JSON");
         item.write = write;
         item.is_in_doubt = false;
         Ok(())

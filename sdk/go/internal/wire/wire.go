@@ -214,6 +214,8 @@ type PublishRequest struct {
 	Attachments []string `json:"attachments,omitzero"`
 	// Mentions everyone in the room. It needs a moderator, an owner or a server token.
 	MentionRoom *bool `json:"mention_room,omitzero"`
+	// The cluster id under which the client has seen `parent`. A reply to an entry past a later fork is refused.
+	Cluster *string `json:"cluster,omitzero"`
 }
 
 type EditRequest struct {
@@ -315,6 +317,8 @@ type ReadRequest struct {
 	Epoch *uint64 `json:"epoch,string,omitzero"`
 	// Moves only the marker of the thread with this parent.
 	Thread *uint64 `json:"thread,string,omitzero"`
+	// The cluster id under which the client has seen `seq` and `thread`. An entry past a later fork is not marked.
+	Cluster *string `json:"cluster,omitzero"`
 }
 
 type PresenceRequest struct {
@@ -461,6 +465,8 @@ type ReportRequest struct {
 	Reason *string `json:"reason,omitzero"`
 	// The epoch that the room must have.
 	Epoch *uint64 `json:"epoch,string,omitzero"`
+	// The cluster id under which the client has seen `seq`. An entry past a later fork is not reported.
+	Cluster *string `json:"cluster,omitzero"`
 }
 
 type UserExportRequest struct {

@@ -286,6 +286,8 @@ export interface PublishRequest {
   attachments?: readonly string[];
   /** Mentions everyone in the room. It needs a moderator, an owner or a server token. */
   mention_room?: boolean;
+  /** The cluster id under which the client has seen `parent`. A reply to an entry past a later fork is refused. */
+  cluster?: string;
 }
 
 export interface EditRequest {
@@ -387,6 +389,8 @@ export interface ReadRequest {
   epoch?: U64Like;
   /** Moves only the marker of the thread with this parent. */
   thread?: U64Like;
+  /** The cluster id under which the client has seen `seq` and `thread`. An entry past a later fork is not marked. */
+  cluster?: string;
 }
 
 export interface PresenceRequest {
@@ -533,6 +537,8 @@ export interface ReportRequest {
   reason?: string;
   /** The epoch that the room must have. */
   epoch?: U64Like;
+  /** The cluster id under which the client has seen `seq`. An entry past a later fork is not reported. */
+  cluster?: string;
 }
 
 export interface UserExportRequest {

@@ -26,7 +26,7 @@ export interface OutboxWait {
   delayMs: number;
 }
 
-interface AddOptions extends Pick<Item, "toHeadOn" | "awaited"> {
+interface AddOptions extends Pick<Item, "toHeadOn" | "awaited">, Pick<OutboxEntry, "cluster"> {
   onQueued?: (entry: OutboxEntry) => void;
   /** The failed entry that the new one retries. */
   failed?: OutboxEntry;
@@ -55,8 +55,8 @@ export interface OutboxOptions {
   onWait(wait: OutboxWait): void;
   onFailures(): void;
   onLoaded(): void;
-  /** The epoch of the room's stored view, which the user acts on before the first connection. */
-  storedEpoch(room: string): U64 | undefined;
+  /** The room's stored view, which the user acts on before the first connection. */
+  storedView(room: string): Pick<OutboxEntry, "epoch" | "cluster"> | undefined;
 }
 
 export class Outbox {
@@ -111,7 +111,7 @@ export class Outbox {
     return [...own, ...this.#tabs.entries].filter(({ id }) => !this.failures.has(id));
   }
 
-  async add<M extends WriteMethod>(method: M, params: Params<M>, { onQueued, toHeadOn, awaited = true, failed }: AddOptions = {}): Promise<Result<M>> {
+  async add<M extends WriteMethod>(method: M, params: Params<M>, { onQueued, toHeadOn, awaited = true, failed, cluster }: AddOptions = {}): Promise<Result<M>> {
     if (typeof params.room !== "string") throw new ClientError("invalid_argument", "room must be a string");
     const { limit } = this.#options;
     // Failures without a promise are never dropped, so the limit bounds them.
@@ -120,7 +120,7 @@ export class Outbox {
     checkConditions(method, params);
     const copy = snapshot(params);
     const epoch = this.#epochFor(params, failed);
-    const cluster = method === "publish" || method === "read" ? undefined : (failed ?? this.#connection).cluster;
+    cluster ??= this.#clusterFor(params, failed);
     this.#early++;
     try {
       // What an earlier run has left goes first.
@@ -203,7 +203,12 @@ export class Outbox {
   #epochFor(params: { room: string }, failed?: OutboxEntry): U64 | undefined {
     const { epochs, login } = this.#connection;
     if (!namesEntry(params)) return epochs.get(params.room);
-    return failed?.epoch ?? (login ? epochs.get(params.room) : this.#options.storedEpoch(params.room));
+    return failed?.epoch ?? (login ? epochs.get(params.room) : this.#options.storedView(params.room)?.epoch);
+  }
+
+  #clusterFor(params: { room: string }, failed?: OutboxEntry): string | undefined {
+    if (!namesEntry(params)) return undefined;
+    return failed?.cluster ?? this.#connection.seenCluster ?? this.#options.storedView(params.room)?.cluster;
   }
 
   #find(id: string): Item | undefined {
@@ -284,7 +289,7 @@ export class Outbox {
   #mergeMarkers(item: Item): void {
     const marker = ({ entry }: Item): { seq: number; scope: string } => {
       const { seq, thread, epoch } = entry.params as Params<"read">;
-      return { seq: Number(seq), scope: `${epoch ?? entry.epoch} ${thread}` };
+      return { seq: Number(seq), scope: `${epoch ?? entry.epoch} ${entry.cluster} ${thread}` };
     };
     const { seq, scope } = marker(item);
     for (const old of this.#lanes.get(laneOf(item.entry))?.items ?? []) {
@@ -328,6 +333,8 @@ export class Outbox {
   /** Stores the owner of an entry from before the first connection, so that no later user of the store sends it. */
   #claim({ entry, stored }: Item): void {
     const { login, user, tenant = entry.tenant } = this.#connection;
+    // Without a stored view, the first connection has the earliest history that the client knows of.
+    if (login && namesEntry(entry.params)) entry.cluster ??= this.#connection.seenCluster;
     if (!login || !stored || (entry.user === user && entry.tenant === tenant)) return;
 
     Object.assign(entry, { user, tenant });

@@ -15,7 +15,7 @@ export type OutboxEntry = {
   replaces?: string;
   /** The room's epoch, if it was known at the time of the call. Unlike `params.epoch`, it is left out for a server that cannot check it. */
   epoch?: U64;
-  /** For a change of a message: the cluster's id at the time of the call. A recovery can give its `seq` to another message. */
+  /** The cluster id under which the client has seen its `seq` or `parent`. A recovery can give that number to another message. */
   cluster?: string;
 } & { [M in WriteMethod]: { method: M; params: Params<M> } }[WriteMethod];
 

@@ -1,7 +1,6 @@
 // Copies of the most recently used views, which a new view shows until its first read. They have only what the server sent.
 import { Emitter } from "../emitter.js";
 import { mayShow, type Owner } from "../owner.js";
-import type { U64 } from "../protocol.js";
 import type { Storage } from "../storage.js";
 import { InboxList, type InboxValue } from "./inbox-state.js";
 import type { WindowCopy } from "./timeline-state.js";
@@ -73,8 +72,8 @@ export class RecentViews extends Emitter<{ change: void }> {
     return this.#own().find((copy) => copy.name === name)?.value as Values[Name] | undefined;
   }
 
-  epochOf(room: string): U64 | undefined {
-    return (this.#own().find((copy) => copy.room === room)?.value as WindowCopy | undefined)?.epoch;
+  windowOf(room: string): WindowCopy | undefined {
+    return this.#own().find((copy) => copy.room === room)?.value as WindowCopy | undefined;
   }
 
   put<Name extends keyof Values>(name: Name, value: Values[Name], room?: string): void {

@@ -50,6 +50,7 @@ async function readWindow(client: Client, { name, room, value }: Copy, signal: A
   const pageSize = Math.min(Math.max((value as WindowCopy).rows.length, SIZE_MIN), PAGE_MAX);
   const pages = new Pages({ ...selection, client, room: room!, pageSize }, signal);
   const state = new TimelineState(pageSize, selection);
+  state.cluster = client.cluster;
 
   await new WindowLoader(pages, state).replace(await pages.open("end"));
   return state.copy(pageSize);

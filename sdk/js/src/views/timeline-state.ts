@@ -35,6 +35,7 @@ interface Row {
 /** The newest part of a window. It is plain JSON, and stores keep it. */
 export interface WindowCopy {
   epoch: U64;
+  cluster?: string;
   older: boolean;
   newer: boolean;
   rows: Pick<Row, "key" | "message">[];
@@ -47,6 +48,8 @@ export class TimelineState {
   /** Only a member has unread replies. It is absent until a reply needs it. */
   isMember?: boolean;
   features: readonly Feature[] = [];
+  /** The cluster id under which the rows were read. */
+  cluster?: string;
   hidden = new HiddenMentions();
   readonly #selection: Selection;
   readonly #limit: number;
@@ -117,12 +120,13 @@ export class TimelineState {
 
   copy(size: number): WindowCopy {
     const rows = this.#rows.slice(-size).map(({ key, message }) => ({ key, message }));
-    return { epoch: this.epoch!, older: this.more.older || this.#rows.length > size, newer: this.more.newer, rows };
+    return { epoch: this.epoch!, cluster: this.cluster, older: this.more.older || this.#rows.length > size, newer: this.more.newer, rows };
   }
 
   /** Shows a copy. No entry may be applied before the next `reset`. */
-  restore({ epoch, older, newer, rows }: WindowCopy): void {
+  restore({ epoch, cluster, older, newer, rows }: WindowCopy): void {
     this.epoch = epoch;
+    this.cluster = cluster;
     this.more.older = older;
     this.more.newer = newer;
     this.#rows = rows.map(({ key, message }) => ({ seq: Number(message.seq), asOf: 0, ownMax: Infinity, key, message }));

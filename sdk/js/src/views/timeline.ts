@@ -7,6 +7,7 @@ import type { OutboxEntry } from "../outbox/store.js";
 import { type HistoryPage, Kind, type ReadOptions, type RoomEvent, type SendOptions, type U64, type U64Like } from "../protocol.js";
 import type { RoomSubscription } from "../subscription.js";
 import type { Position } from "../updates.js";
+import { HiddenMentions } from "./hidden-mentions.js";
 import type { Message } from "./message.js";
 import { PAGE_MAX, Pages, type PageSource, type TimelinePosition } from "./pages.js";
 import type { TimelineName } from "./recent.js";
@@ -124,9 +125,9 @@ export class Timeline extends View<TimelineValue> {
   }
 
   async #mark(seq: number): Promise<void> {
-    const { epoch, hidden } = this.#state;
+    const { epoch, cluster, hidden } = this.#state;
     const { client, room, thread, replies } = this.#source;
-    const conditions = (): { epoch?: U64 } => (client.features.includes("conditions") ? { epoch } : {});
+    const conditions = (): { epoch?: U64; cluster?: string } => (client.features.includes("conditions") ? { epoch, cluster } : { cluster });
     const read = (to: number): Promise<unknown> => client.read(room, String(to), conditions());
     const mayHideMention = !replies && (this.current.cached || client.features.includes("attention")) && hidden.needsCheck;
 
@@ -297,7 +298,10 @@ export class Timeline extends View<TimelineValue> {
     await this.waitForBlocks(window.pages.signal);
     throwIfAborted(window.pages.signal);
 
-    if (page.epoch !== (this.client.recent.epochOf(this.room) ?? page.epoch)) this.client.recent.dropRoom(this.room);
+    if (page.epoch !== (this.client.recent.windowOf(this.room)?.epoch ?? page.epoch)) this.client.recent.dropRoom(this.room);
+    // A marker that waits for a copy's messages must not reach those of another history.
+    if (cluster !== (this.#state.cluster ?? cluster)) this.#state.hidden = new HiddenMentions();
+    this.#state.cluster = cluster;
     if (this.#target === at) this.#target = undefined;
     if (at === "unread") this.#firstUnread = this.#findUnread(page);
     this.#marked = undefined;

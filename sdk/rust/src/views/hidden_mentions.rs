@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::timeline_reader::Reader;
+use super::timeline_state::TimelineState;
 use crate::params::Params;
 use crate::{Commands, ErrorCode, Failure, HistoryQuery, Marker, Pending, Result, RoomInfo, runtime};
 
@@ -25,10 +26,28 @@ impl HiddenMentions {
     }
 }
 
+/// The room and the history to which a timeline's sequence numbers belong.
+#[derive(PartialEq)]
+pub(super) struct Numbering {
+    epoch: u64,
+    cluster: Option<String>,
+}
+
+impl Numbering {
+    pub(super) fn of(state: &TimelineState) -> Option<Self> {
+        Some(Self { epoch: state.epoch?, cluster: state.cluster.clone() })
+    }
+
+    fn holds_in(&self, state: &TimelineState) -> bool {
+        Self::of(state).as_ref() == Some(self)
+    }
+}
+
 impl Reader {
-    pub(super) fn send_marker(&self, epoch: u64, seq: u64) -> Pending<Marker> {
+    pub(super) fn send_marker(&self, numbering: &Numbering, seq: u64) -> Pending<Marker> {
         // The client may already know of a later room. Unlike `epoch`, this member works with any server.
-        let params = Params::room(&self.room).with("known_epoch", &epoch).with("seq", &seq);
+        let params = Params::room(&self.room).with("known_epoch", &numbering.epoch).with("seq", &seq);
+        let params = numbering.cluster.iter().fold(params, |params, id| params.with("cluster", id));
         let params = self.options.thread.iter().fold(params, |params, thread| params.with("thread", thread));
         self.client.call("read", &params)
     }
@@ -44,25 +63,25 @@ impl Reader {
         let mut state = self.view.lock();
         let HiddenMentions { wanted, reached, .. } = state.hidden;
         let is_due = std::mem::take(&mut state.hidden.is_due) && wanted > reached;
-        if let Some(epoch) = state.epoch.filter(|_| is_due) {
+        if let Some(numbering) = Numbering::of(&state).filter(|_| is_due) {
             drop(state);
-            drop(self.clone().mark_checked(epoch, wanted));
+            drop(self.clone().mark_checked(numbering, wanted));
         }
     }
 
     /// The check outlives the timeline, because an application may mark a room as the user leaves it.
-    pub(super) fn mark_checked(self: Arc<Self>, epoch: u64, seq: u64) -> Pending<()> {
+    pub(super) fn mark_checked(self: Arc<Self>, numbering: Numbering, seq: u64) -> Pending<()> {
         let mut state = self.view.lock();
-        if state.epoch == Some(epoch) {
+        if numbering.holds_in(&state) {
             state.hidden.wanted = state.hidden.wanted.max(seq);
         }
         drop(state);
 
         let task = runtime::spawn(async move {
-            let outcome = self.mark_seen(epoch, seq).await;
+            let outcome = self.mark_seen(&numbering, seq).await;
             let mut state = self.view.lock();
             match outcome {
-                Ok(true) if state.epoch == Some(epoch) && seq <= state.hidden.wanted => {
+                Ok(true) if numbering.holds_in(&state) && seq <= state.hidden.wanted => {
                     state.hidden.reached = state.hidden.reached.max(seq);
                 }
                 Ok(_) => {}
@@ -74,7 +93,7 @@ impl Reader {
     }
 
     /// Moves the marker one mention at a time, because the server names only the first. Returns whether it reached `seq`.
-    async fn mark_seen(&self, epoch: u64, seq: u64) -> Result<bool> {
+    async fn mark_seen(&self, numbering: &Numbering, seq: u64) -> Result<bool> {
         // A push raises no floor, so a local read could be older than a mention or a thread's marker.
         let params = Params::room(&self.room).with("consistency", "linearizable");
         let mut marker = 0;
@@ -83,13 +102,13 @@ impl Reader {
             let first = own.first_mention.unwrap_or(u64::MAX);
             if first <= seq && self.thread_marker(first).await?.is_some_and(|read| read < first) {
                 if first - 1 > own.read {
-                    self.send_marker(epoch, first - 1).await?;
+                    self.send_marker(numbering, first - 1).await?;
                 }
                 return Ok(false);
             }
 
             marker = first.min(seq);
-            self.send_marker(epoch, marker).await?;
+            self.send_marker(numbering, marker).await?;
         }
         Ok(true)
     }

@@ -68,6 +68,7 @@ async fn read_timeline(client: &Client, room: &str, old: &ViewCopy) -> Result<Op
     let page = Pages { client, room, options, has_attention }.at(Anchor::End).await?;
 
     let mut state = TimelineState::new(room, options, &connected.user);
+    state.enter_cluster(&connected.cluster);
     state.reset(page);
     Ok(state.copy())
 }

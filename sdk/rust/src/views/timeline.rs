@@ -7,6 +7,7 @@ use tigerchat_protocol::client::Notice;
 use tokio::sync::watch;
 
 use super::blocks;
+use super::hidden_mentions::Numbering;
 use super::message::MessageId;
 use super::pages::PAGE_MAX;
 use super::timeline_reader::Reader;
@@ -134,6 +135,9 @@ impl Client {
             inner.collect_copies();
             state.set_blocked(blocks::kept(inner));
             state.restore(&mut inner.ledger().copies);
+            if let Some(cluster) = &state.cluster {
+                inner.session.note_shown(room, cluster);
+            }
             View::register(inner, state)
         };
 
@@ -230,14 +234,14 @@ impl Timeline {
         let place = {
             let state = &mut *view.lock();
             let seq = state.last_seen();
-            state.epoch.zip(seq.filter(|seq| std::mem::replace(&mut state.marked, *seq) != *seq))
+            Numbering::of(state).zip(seq.filter(|seq| std::mem::replace(&mut state.marked, *seq) != *seq))
         };
-        let Some((epoch, seq)) = place else { return Pending::new(async { Ok(()) }).unstored() };
+        let Some((numbering, seq)) = place else { return Pending::new(async { Ok(()) }).unstored() };
         if self.reader.may_hide_mention() {
-            return self.reader.clone().mark_checked(epoch, seq);
+            return self.reader.clone().mark_checked(numbering, seq);
         }
 
-        let read = self.reader.send_marker(epoch, seq);
+        let read = self.reader.send_marker(&numbering, seq);
         let task = runtime::spawn(async move {
             match read.await {
                 Err(error) if error.code() == Some(ErrorCode::Unsupported) => Ok(()),

@@ -11,6 +11,8 @@ use crate::{Edited, Json, Origin, Reaction};
 pub(super) struct Header {
     pub(super) epoch: u64,
     pub(super) has_older: bool,
+    /// The cluster id under which the page was read.
+    pub(super) cluster: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]

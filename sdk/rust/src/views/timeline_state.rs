@@ -103,8 +103,8 @@ pub(super) struct TimelineState {
     pub(super) hidden: HiddenMentions,
     /// The number of connections since the start.
     pub(super) connections: u64,
-    /// The id of the cluster in which it last started.
-    cluster: Option<String>,
+    /// The id of the cluster in which it last started, or in which its copy was read.
+    pub(super) cluster: Option<String>,
     room: String,
     own: OwnWrites,
     standing: Standing,
@@ -192,7 +192,8 @@ impl Model for TimelineState {
     fn copy(&self) -> Option<ViewCopy> {
         let epoch = self.epoch.filter(|_| !self.is_cached && !self.has_newer)?;
         let skipped = self.rows.len().saturating_sub(self.options.page_size as usize);
-        let header = Json::of(&Header { epoch, has_older: self.has_older || skipped > 0 }).ok()?;
+        let has_older = self.has_older || skipped > 0;
+        let header = Json::of(&Header { epoch, has_older, cluster: self.cluster.clone() }).ok()?;
 
         let kept = self
             .rows
@@ -241,7 +242,7 @@ impl TimelineState {
     /// Shows the client's copy, if it has one that can be read and that includes the anchor.
     pub(super) fn restore(&mut self, copies: &mut Copies) -> Option<()> {
         let copy = copies.find(&self.copy_name())?;
-        let Header { epoch, has_older } = copy.header.parse().ok()?;
+        let Header { epoch, has_older, cluster } = copy.header.parse().ok()?;
         let skipped = copy.parts.len().saturating_sub(self.options.page_size as usize);
         let kept: Vec<KeptMessage> =
             copy.parts[skipped..].iter().map(|part| part.value.parse().ok()).collect::<Option<_>>()?;
@@ -258,6 +259,7 @@ impl TimelineState {
             }
         }
         self.epoch = Some(epoch);
+        self.cluster = cluster;
         self.has_older = has_older || skipped > 0;
         self.is_cached = true;
         self.status = ViewStatus::Ready;

@@ -91,7 +91,9 @@ impl Call {
         let params =
             Json::from_text(format!(r#"{{"room":{},"seq":"{seq}"{epoch}{thread}}}"#, quoted(room))).ok()?;
         let mut target = Target::of(&params);
-        Some(cx.epochs.bind(params, &mut target))
+        let mut params = cx.epochs.bind(params, &mut target);
+        cx.histories.bind("read", &mut params, &mut target);
+        Some(params)
     }
 
     /// A late signal would be wrong, so it never waits.
@@ -118,6 +120,12 @@ impl Call {
         self.send_at = None;
         if !self.params.as_str().starts_with('{') {
             return cx.send(Purpose::Call(ticket), &self.method, &self.params);
+        }
+
+        if self.method == "read" {
+            // `self.target` can be that of the fixed parameters.
+            let mut target = Target::of(&self.params);
+            cx.histories.bind_late("read", &mut self.params, &mut target);
         }
 
         // A queued method is a call only if it has the application's own key.
@@ -169,7 +177,11 @@ impl Calls {
         }
         let mut target = Target::of(&params);
         let is_write = Fact::Conditional.holds_for(method) && !Fact::Queued.holds_for(method);
-        let params = if is_write { cx.epochs.bind(params, &mut target) } else { params };
+        let mut params = if is_write { cx.epochs.bind(params, &mut target) } else { params };
+        if is_write {
+            cx.histories.bind(method, &mut params, &mut target);
+        }
+
         let mut call = Call::new(cx, method, params, target);
         if let Some(params) = call.as_marker(cx, is_offline) {
             if is_offline {
@@ -190,6 +202,7 @@ impl Calls {
             if old.room == new.room
                 && old.thread == new.thread
                 && old.bound_epoch() == new.bound_epoch()
+                && old.cluster == new.cluster
                 && old.position() <= new.position()
             {
                 call.unstore(cx, *ticket);

@@ -44,7 +44,8 @@ pub(super) struct Target {
     global: Option<Json>,
     encrypted: Option<Json>,
     basis: Option<IgnoredAny>,
-    cluster: Option<IgnoredAny>,
+    pub(super) cluster: Option<Json>,
+    parent: Option<Json>,
     #[serde(deserialize_with = "json::optional_number")]
     pub(super) epoch: Option<u64>,
     #[serde(deserialize_with = "json::optional_number")]
@@ -107,6 +108,16 @@ impl Target {
         self.basis.is_some() || self.encrypted.as_ref().is_some_and(|it| it.as_str() == "true")
     }
 
+    /// Whether the command names an entry, and the server can check from which history that number is.
+    pub(super) fn names_entry(&self, method: &str) -> bool {
+        let number = match method {
+            "publish" => &self.parent,
+            "edit" | "react" | "erase" | "read" | "report" => &self.seq,
+            _ => return false,
+        };
+        number.as_ref().is_some_and(|it| it.as_str().trim_matches('"') != "0")
+    }
+
     pub(super) fn position(&self) -> Option<u64> {
         self.seq.as_ref()?.as_str().trim_matches('"').parse().ok()
     }
@@ -146,17 +157,6 @@ pub fn needs_global(params: &Json) -> bool {
 #[must_use]
 pub fn needs_encryption(params: &Json) -> bool {
     Target::of(params).needs_encryption()
-}
-
-/// Adds the cluster's id to a change of an entry, because a fork can give the entry's sequence to another entry.
-pub(super) fn bind_cluster(method: &str, params: Json, target: &Target, cluster: Option<&String>) -> Json {
-    let is_unbound_change =
-        ["edit", "react", "erase"].contains(&method) && target.seq.is_some() && target.cluster.is_none();
-    let Some(cluster) = cluster.filter(|_| is_unbound_change) else { return params };
-
-    // It comes last, because a bound epoch must stay the first field.
-    let fields = params.as_str().trim_end().strip_suffix('}').expect("it is an object");
-    Json::from_text(format!(r#"{fields},"cluster":{}}}"#, json::quoted(cluster))).expect("it has a sequence")
 }
 
 /// An object of parameters as it is sent, with the session's key if there is one.

@@ -279,6 +279,7 @@ impl Connection {
         (self.phase, self.refused_tokens, self.shard_errors) = (Phase::Ready(cx.now), 0, 0);
         (self.ping, cx.cluster.is_recovered) = (Duration::from_millis(ping_ms).max(PING_MIN), recoveries > 0);
         cx.cluster.adopt(&cluster);
+        cx.histories.note_login(&cluster);
         let is_listed = |feature: Feature| features.iter().any(|name| name == feature.name());
         cx.has_conditions = is_listed(Feature::Conditions);
         cx.has_people = is_listed(Feature::People);

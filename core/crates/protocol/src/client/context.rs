@@ -13,6 +13,7 @@ use super::conditions::{Epochs, Recent, Target};
 use super::config::{Backoff, Config};
 use super::failure::ServerError;
 use super::frames::Limits;
+use super::histories::Histories;
 use super::lineage::ClusterIds;
 use super::output::{Notice, Output, Ticket};
 use crate::key::{KEY_AHEAD_MS, Key};
@@ -62,6 +63,7 @@ pub(super) struct Context {
     /// The newest entry of each room that the application can know of.
     pub(super) heads: Recent,
     pub(super) cluster: ClusterIds,
+    pub(super) histories: Histories,
     /// The highest op seen from each shard.
     pub(super) floors: BTreeMap<u32, u64>,
     /// When the edge reported its time, and that time in Unix milliseconds.
@@ -77,6 +79,7 @@ pub(super) struct Context {
 impl Context {
     pub(super) fn new(mut config: Config, seed: [u8; 32], now: Instant) -> Self {
         Self {
+            histories: Histories::new(config.cluster.clone()),
             cluster: ClusterIds::new(config.cluster.take()),
             config,
             now,

@@ -13,6 +13,7 @@ mod cursor;
 mod entry;
 mod failure;
 mod frames;
+mod histories;
 pub mod json;
 mod key_search;
 mod lineage;

@@ -199,6 +199,7 @@ impl Outbox {
             let mut at = 0;
             while let Some(item) = queue.get_mut(at).filter(|_| at < cx.config.pipeline.max(1)) {
                 let is_due = item.send_at.is_some_and(|at| at <= cx.now) && cx.has_capacity();
+                cx.histories.bind_late(&item.write.method, &mut item.write.params, &mut item.target);
                 if let Some(obstacle) = item.obstacle(cx).filter(|_| is_due) {
                     let failure = Failure::of(obstacle.into(), item.is_in_doubt);
                     finish(cx, item.write.ticket, Err(failure));

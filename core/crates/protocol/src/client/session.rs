@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::calls::Calls;
-use super::conditions::{Target, bind_cluster};
+use super::conditions::Target;
 use super::config::Config;
 use super::connection::{Connection, End};
 use super::context::{Context, Purpose};
@@ -86,12 +86,18 @@ impl Session {
             .iter()
             .filter(|_| method == "room_create")
             .for_each(|room| self.cx.epochs.forget(room, None));
-        let params = self.cx.epochs.bind(params, &mut target);
-        let params = bind_cluster(method, params, &target, self.cx.cluster.current());
+        let mut params = self.cx.epochs.bind(params, &mut target);
+        self.cx.histories.bind(method, &mut params, &mut target);
         let write = QueuedWrite { ticket, method: method.into(), params, key: None };
         self.outbox.add(self.cx.now, write.clone(), target)?;
         self.cx.emit(Output::Save(write));
         Ok(ticket)
+    }
+
+    /// Notes that the application shows entries of a room that an earlier run has read under this cluster id.
+    #[doc(hidden)]
+    pub fn note_shown(&mut self, room: &str, cluster: &str) {
+        self.cx.histories.note_shown(room, cluster);
     }
 
     /// Fails a write with [`Failure::Cancelled`], unless it may have been committed. Returns whether it did.
