@@ -92,8 +92,6 @@ const OF_REGIONS: &[ErrorCode] = &[
 ];
 /// The methods and members that succeed only with a second cluster. Global runs use them.
 const BETWEEN_REGIONS: [&str; 4] = ["import", "confirm", "export.after", "room_update.home"];
-/// The fields for a change that waits in an outbox during a fork. The model's clients have no outbox.
-const OF_OUTBOXES: [&str; 3] = ["edit.cluster", "erase.cluster", "react.cluster"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ModelCoverage(BTreeSet<String>);
@@ -110,7 +108,6 @@ impl ModelCoverage {
         };
         let methods = Edge::methods().filter(|(method, _)| *method != "connect").flat_map(of_method);
         let methods = methods.filter(|name| !BETWEEN_REGIONS.iter().any(|it| name.starts_with(it)));
-        let methods = methods.filter(|name| !OF_OUTBOXES.contains(&name.as_str()));
         let pushes = PUSHES.iter().map(|push| format!("push.{push}"));
         let errors = REGISTRY.iter().filter_map(|entry| ErrorCode::from_code(entry.code));
         let errors =

@@ -233,7 +233,10 @@ impl Generator {
         for name in names {
             let value = match *name {
                 "room" => Some(json!(room)),
-                "cluster" => None,
+                // It takes no sample, so that recorded seeds keep their commands.
+                "cluster" => {
+                    context.setup.cluster.clone().filter(|_| self.serial.is_multiple_of(2)).map(Value::from)
+                }
                 "key" if wanted == Some("idempotency_key") => None,
                 _ if wanted == Some(*name) => {
                     (0..FIELD_TRIES).find_map(|_| self.member(context, &mut call, name))

@@ -144,6 +144,10 @@ pub struct Setup {
     /// The tenant's splits since its last fork.
     splits: Vec<Split>,
     lineage: forks::lineage::Lineage,
+    /// The cluster id of the last login.
+    cluster: Option<String>,
+    /// The shard of each room at each fork of the lineage.
+    homes_at_forks: Vec<shards::Homes>,
 }
 
 /// A reply, refusal or push that the model does not allow.

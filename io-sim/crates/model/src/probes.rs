@@ -138,6 +138,7 @@ pub(crate) fn audit(setup: &Setup, auditor: &Auditor, generator: &mut Generator)
         );
     }
     calls.extend(continuations::choose(setup, state, generator));
+    calls.extend(losses().flat_map(|loss| write_from_outbox(state, loss)));
 
     // Each token is the newest that its user's or the tenant's revocation ends.
     let tenant_before = state.revoked.get("").copied().unwrap_or(0);
@@ -208,6 +209,38 @@ fn resume_subscriptions(loss: &Loss, generator: &mut Generator) -> Vec<Call> {
             calls.push(call("subscribe", json!({"room": name, "since": since})));
             calls.push(call("unsubscribe", json!({"room": name})));
         }
+    }
+    calls
+}
+
+/// Names a new message and a kept one under the cluster's earlier id, as an outbox does after a fork.
+fn write_from_outbox(state: &State, loss: &Loss) -> Vec<Call> {
+    let rooms =
+        state.rooms.iter().filter(|(name, room)| loss.last().rooms.contains_key(*name) && !room.is_encrypted);
+    let mut members = rooms.flat_map(|(name, room)| room.members().map(move |(user, _)| (name, room, user)));
+    let writer = members.find(|(name, room, user)| {
+        !writes::refusals_in(room, &state.people, &publish_as(user, name, room), When::ANY).is_certain()
+    });
+    let Some((name, room, user)) = writer else { return Vec::new() };
+
+    let queued = |method, mut fields: Value| {
+        fields["room"] = json!(name);
+        fields["cluster"] = json!(loss.cluster);
+        call_as(user, method, fields)
+    };
+    let body = json!({"text": "probe"});
+    let mut calls = vec![
+        publish_as(user, name, room),
+        queued("publish", json!({"parent": CURRENT, "body": body})),
+        queued("read", json!({"seq": CURRENT})),
+        queued("edit", json!({"seq": CURRENT, "body": body})),
+        queued("react", json!({"seq": CURRENT, "emoji": "👍"})),
+        queued("erase", json!({"seq": CURRENT})),
+    ];
+
+    if let Some(kept) = room.entries.iter().rfind(|it| it.kind == MESSAGE && it.op <= loss.fork.certain_op) {
+        calls.push(queued("publish", json!({"parent": kept.seq, "body": body})));
+        calls.push(queued("read", json!({"seq": kept.seq})));
     }
     calls
 }

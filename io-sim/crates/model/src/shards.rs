@@ -17,6 +17,9 @@ use crate::{Verdict, require};
 /// Stands for the shard of a room that has never existed. It stays empty.
 const NO_SHARD: u64 = 0;
 
+/// The shard of each room.
+pub(crate) type Homes = BTreeMap<String, u64>;
+
 /// The highest op that a client has seen, by shard.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Floors(pub(crate) BTreeMap<u64, u64>);
@@ -85,7 +88,7 @@ impl Versions {
 pub(crate) struct Shards {
     versions: BTreeMap<u64, Versions>,
     /// The empty name stands for revocations, profiles and blocks.
-    homes: BTreeMap<String, u64>,
+    pub(crate) homes: Homes,
     /// The union of the latest states, if there are several shards.
     union: Option<State>,
     /// The splits since the last fork, oldest first.

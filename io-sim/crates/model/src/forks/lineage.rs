@@ -20,7 +20,7 @@ impl Lineage {
         self.0.last().is_none_or(|fork| fork.cluster == cluster)
     }
 
-    fn since(&self, cluster: &str) -> &[Fork] {
+    pub(super) fn since(&self, cluster: &str) -> &[Fork] {
         let known = self.0.iter().rposition(|fork| fork.cluster == cluster).map_or(0, |at| at + 1);
         &self.0[known..]
     }

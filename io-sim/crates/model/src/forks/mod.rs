@@ -8,11 +8,13 @@
 //! | `lineage` | cluster ids, and the answers to a client that presents an earlier one |
 //! | `positions` | subscriptions from a position of an earlier history |
 //! | `repeats` | the lost changes that the operator may and must repeat |
+//! | `targets` | writes that name an entry of an earlier history |
 //! | `uncompared` | blocks and devices, until the edges have compared the shards |
 
 pub(crate) mod lineage;
 pub(crate) mod positions;
 pub(crate) mod repeats;
+pub(crate) mod targets;
 pub(crate) mod uncompared;
 
 use std::rc::Rc;

@@ -30,7 +30,7 @@ fn may_succeed(context: Context<'_>, call: &Call) -> bool {
 impl Generator {
     pub(super) fn list_aims(&mut self, setup: &Setup) {
         for &method in setup.methods.iter().filter(|(name, _)| !["connect", "refresh"].contains(name)) {
-            // Only an outbox gives `cluster`, and these clients have none.
+            // Half of all calls give `cluster`, so it needs no aim.
             let fields = method.1.iter().filter(|field| **field != "cluster");
             self.aims.extend(fields.map(|&field| Aim { method, field }));
         }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::People;
 use crate::call::Call;
+use crate::forks::targets;
 use crate::json::Members as _;
 use crate::refusals::Refusals;
 use crate::state::{Entry, MESSAGE, State};
@@ -48,6 +49,7 @@ fn judge_as_read(state: &State, write: Write<'_>, read: &State) -> Verdict<Optio
     }
 
     let entry = writes::target(room, call, &mut refusals);
+    targets::check(read, write, &mut refusals);
     let people = write.people(state);
     let reports = &people.reports;
     let first = reports.iter().find(|it| call.key().is_some() && it.call.key() == call.key());

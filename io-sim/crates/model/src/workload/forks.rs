@@ -17,8 +17,6 @@ use crate::{Verdict, Violation};
 
 #[derive(Debug, Default)]
 pub(super) struct Forks {
-    /// The cluster id of the last login.
-    cluster: String,
     /// The tenant's shards that have forked in an operation that has not ended.
     unsettled: Vec<u64>,
     /// An operation that forks shards has begun, and not ended.
@@ -66,6 +64,7 @@ impl Workload {
             self.auditor.shards.forget_splits();
         }
         self.setup.lineage.0.push(fork.clone());
+        self.setup.homes_at_forks.push(self.auditor.shards.homes.clone());
     }
 
     /// Reports that the operator has read a shard's lost history up to the op `head`, and will repeat its restrictions.
@@ -155,7 +154,7 @@ impl Workload {
         self.end_round(now)?;
 
         let unjudged = self.attempts().chain(self.unsettled_calls()).cloned().collect();
-        self.auditor.fork(fork, self.forks.cluster.clone(), unjudged);
+        self.auditor.fork(fork, self.setup.cluster.clone().unwrap_or_default(), unjudged);
         for client in 0..CALLERS {
             let Some(attempt) = &mut self.clients[client].attempt else { continue };
             attempt.call.floors = Floors::default();
@@ -198,7 +197,7 @@ impl Workload {
 
         let is_current = self.setup.lineage.is_current(cluster);
         if is_current {
-            cluster.clone_into(&mut self.forks.cluster);
+            self.setup.cluster = Some(cluster.into());
         }
         is_current
     }

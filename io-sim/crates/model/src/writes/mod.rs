@@ -14,6 +14,7 @@ pub(crate) use self::messages::{REACTIONS_MAX, erase, target};
 use crate::call::{Answer, Call, When};
 use crate::encryption::{self, DEVICE_WRITES};
 use crate::forks::repeats::OPERATOR;
+use crate::forks::targets;
 use crate::json::{self, Members as _};
 use crate::people::{People, reports};
 use crate::refusals::Refusals;
@@ -103,6 +104,7 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
         _ => write.when.earliest = write.when.earliest.max(state.time),
     }
     let mut refusals = refusals(state, write);
+    targets::check(state, write, &mut refusals);
     setup.tables.allow(call, setup, &mut refusals);
     attachments::check_original(write.tenant, call, &mut refusals);
     attachments::check_bytes(state, call, setup, &mut refusals);
