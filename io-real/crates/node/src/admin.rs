@@ -24,6 +24,7 @@ use tokio::task::JoinHandle;
 use super::console;
 use super::health::{self, Own, Survey};
 use super::metrics::{self, Host, Placement, Snapshot};
+use crate::config::webhooks::HeldWebhook;
 
 /// The loop reports twice a second. After this long without a report it counts as stuck.
 const STUCK: Duration = Duration::from_secs(10);
@@ -53,6 +54,7 @@ pub struct Report {
     pub host: Host,
     /// What other threads add to this node's view, by source. Each replaces its own entry.
     pub facts: LiteMap<&'static str, Vec<Fact>>,
+    pub held_webhooks: Vec<HeldWebhook>,
     /// `None` until the loop runs.
     pub own: Option<Arc<Own>>,
     pub survey: Survey,
@@ -81,6 +83,7 @@ impl Default for Report {
             placement: None,
             host: Host::default(),
             facts: LiteMap::new(),
+            held_webhooks: Vec::new(),
             own: None,
             survey: Survey::default(),
         }
@@ -224,6 +227,9 @@ pub async fn snapshot(report: &SharedReport) -> Option<Snapshot> {
             let own = report.lock().expect("nothing panics with the lock").own.clone();
             if let Some(view) = own.as_ref().and_then(|own| own.node.view()) {
                 metrics::collect_facts(&mut snapshot, &view.facts);
+            }
+            for webhook in &report.lock().expect("nothing panics with the lock").held_webhooks {
+                metrics::collect_held_webhook(&mut snapshot, webhook);
             }
             return Some(snapshot);
         }

@@ -15,7 +15,8 @@ use tigerchat_runtime::input::parse;
 use super::store::{self, Wanted};
 use crate::cli::Restore;
 
-pub(crate) const WEBHOOKS_NOTE: &str = "note: a restored cluster holds its webhooks. If it replaces the original, set edge.webhooks = \"send\" on each edge";
+pub(crate) const WEBHOOKS_NOTE: &str = "note: set edge.webhooks on each edge: \"send\" if this cluster replaces the original, and \
+    \"hold\" if it is a test copy. Otherwise an edge holds its webhooks only if it has node.refuse_unsafe";
 
 pub(crate) fn run(args: &Restore) -> Result<(), Failure> {
     write_files(args)?;

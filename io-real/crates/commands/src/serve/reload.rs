@@ -305,7 +305,9 @@ impl Live {
         let has_other_nodes = config.nodes.iter().map(gist).ne(self.config.nodes.iter().map(gist));
         let [old, new] =
             [&self.config, &config].map(|it| it.tenants.iter().filter(|it| it.is_served()).map(Tenant::gist));
-        let has_other_tenants = old.ne(new) || config.holds_webhooks() != self.config.holds_webhooks();
+        let has_other_webhooks = config.may_send_webhooks() != self.config.may_send_webhooks()
+            || config.holds_webhooks() != self.config.holds_webhooks();
+        let has_other_tenants = old.ne(new) || has_other_webhooks;
         if has_other_nodes {
             let names: Vec<&str> = config.nodes.iter().map(|node| node.name.as_str()).collect();
             info!(nodes = ?names, "the directory has changed the trusted nodes");
@@ -345,6 +347,7 @@ impl Live {
     fn publish(&self, directory: &Directory, failure: Option<String>) {
         let (config, recorded) = (&self.config, self.config.record_tenants(directory));
         locked(&self.report).facts.insert("hazards", hazards::advice(config));
+        locked(&self.report).held_webhooks = config.held_webhooks();
         let Some((control, credentials)) = self.control.as_ref().zip(self.credentials.as_ref()) else {
             return;
         };

@@ -86,29 +86,52 @@ impl WebhookSettings {
     }
 }
 
+#[derive(Debug)]
+pub struct HeldWebhook {
+    pub(crate) tenant: String,
+    pub(crate) name: String,
+}
+
 impl Config {
     fn has_webhooks(&self) -> bool {
         self.node.edge && self.tenants.iter().any(|tenant| !tenant.webhooks.is_empty())
     }
 
-    /// Whether this node is an edge that has webhooks, and must not send them.
+    /// Whether a restore decides. A configuration from before `node.refuse_unsafe` sends after a restore, as it always has.
+    fn holds_if_restored(&self) -> bool {
+        !self.values.is_given(MODE) && self.values.parsed::<bool>("node.refuse_unsafe")
+    }
+
+    /// Whether this node is an edge that has webhooks, and holds them until its operator chooses to send them.
     pub fn holds_webhooks(&self) -> bool {
-        let is_held = if self.values.is_given(MODE) {
-            self.values.text(MODE) == "hold"
-        } else {
-            self.is_restored == Some(true)
-        };
-        is_held && self.has_webhooks()
+        let is_held_by_default = self.holds_if_restored() && self.is_restored == Some(true);
+        self.has_webhooks() && (is_held_by_default || self.values.text(MODE) == "hold")
     }
 
     /// Whether its webhooks depend on a restore of which only other nodes can know.
     pub fn must_ask_if_restored(&self) -> bool {
-        self.is_restored.is_none() && self.has_webhooks() && !self.values.is_given(MODE)
+        self.is_restored.is_none() && self.has_webhooks() && self.holds_if_restored()
+    }
+
+    /// An edge-only node waits for the answer. A node with replicas does not, because a restore would have left it a marker.
+    pub fn may_send_webhooks(&self) -> bool {
+        let awaits_answer = self.must_ask_if_restored() && self.node.replica.is_none();
+        !awaits_answer && !self.holds_webhooks()
+    }
+
+    pub fn held_webhooks(&self) -> Vec<HeldWebhook> {
+        let mut held = Vec::new();
+        for tenant in self.tenants.iter().filter(|_| self.holds_webhooks()) {
+            for webhook in &tenant.webhooks {
+                held.push(HeldWebhook { tenant: tenant.name.clone(), name: webhook.name.clone() });
+            }
+        }
+        held
     }
 
     /// The webhooks to send for all tenants, with their secrets and certificates.
     pub fn webhooks(&self) -> Result<Vec<Target>, Failure> {
-        if self.holds_webhooks() {
+        if !self.may_send_webhooks() {
             return Ok(Vec::new());
         }
 

@@ -7,9 +7,11 @@ use tigerchat_core::errors::REGISTRY;
 use tigerchat_gateway::monitoring::http_refusals;
 
 use super::snapshot::{Label, Snapshot};
+use crate::config::webhooks::HeldWebhook;
 
 /// Errors from this number on are for operators. They get a series only if a client has been sent one.
 const OPERATOR_ERRORS: u32 = 16_000;
+const IS_SENDER_HELP: &str = "1 if this edge sends the webhook.";
 
 pub fn collect_edge(out: &mut Snapshot, edge: &Edge) {
     let stats = edge.stats();
@@ -112,10 +114,16 @@ fn limits(out: &mut Snapshot, edge: &Edge) {
     }
 }
 
+/// The edge does not know a held webhook, but the alert for a webhook without a sender needs its series.
+pub(crate) fn collect_held_webhook(out: &mut Snapshot, webhook: &HeldWebhook) {
+    let labels: [Label<'_>; 2] = [("tenant", &webhook.tenant), ("webhook", &webhook.name)];
+    out.add("webhook_is_sender", IS_SENDER_HELP, &labels, false);
+}
+
 fn webhooks(out: &mut Snapshot, edge: &Edge) {
     for it in edge.webhook_status() {
         let labels: [Label<'_>; 2] = [("tenant", &it.webhook.tenant_name), ("webhook", &it.webhook.name)];
-        out.add("webhook_is_sender", "1 if this edge sends the webhook.", &labels, it.is_sender);
+        out.add("webhook_is_sender", IS_SENDER_HELP, &labels, it.is_sender);
         let help = "The age of the oldest event that the sender has not delivered.";
         out.add("webhook_lag_seconds", help, &labels, it.lag);
         let help = "Events that the receiver accepted from this edge.";

@@ -11,6 +11,7 @@ mod snapshot;
 mod verdict;
 
 pub use self::edge::collect_edge;
+pub(crate) use self::edge::collect_held_webhook;
 pub use self::host::Host;
 pub use self::placement::Placement;
 pub use self::replica::{collect_replica, quorum_contact};

@@ -37,7 +37,9 @@ def restore(folder, *target):
 def assert_held_until_chosen(copy, name, receiver):
     notice = f"node {name} holds its webhooks"
     wait_until("status reports the hold", lambda: notice in str(copy.status()))
-    wait_until("the edge has no webhook", lambda: "webhook_is_sender" not in copy[name].admin("/metrics"))
+    wait_until("the alert has its series", lambda: "webhook_is_sender" in copy[name].admin("/metrics"))
+    assert copy[name].metric("webhook_is_sender") == 0
+    assert "webhook_lag_seconds" not in copy[name].admin("/metrics")
     assert notice in copy[name].log.read_text()
 
     chat = copy.chat(name).join("after")
@@ -50,16 +52,25 @@ def assert_held_until_chosen(copy, name, receiver):
     assert receiver.wait_for("after", 1)[0]["event"]["body"] == "two"
 
 
-@pytest.mark.parametrize("refuses_unsafe", [True, False])
-def test_init_holds_webhooks(tmp_path, receiver, refuses_unsafe):
-    old = back_up(tmp_path, receiver)
-    if not refuses_unsafe:
-        edit(old, "operator", lambda text: text.replace("refuse_unsafe = true\n", ""))
+def init_copy(folder):
+    flags = ["--restore", folder / "backup", "--old-operator", folder / "old/operator"]
+    return Site(folder / "copy", "a", size=None, flags=flags)
 
-    flags = ["--restore", tmp_path / "backup", "--old-operator", old.folder / "operator"]
-    with Site(tmp_path / "copy", "a", size=None, flags=flags) as copy:
+
+def test_init_holds_webhooks(tmp_path, receiver):
+    back_up(tmp_path, receiver)
+    with init_copy(tmp_path) as copy:
         receiver.register(copy["a"])
         assert_held_until_chosen(copy.start(), "a", receiver)
+
+
+def test_a_configuration_of_an_earlier_release_still_sends(tmp_path, receiver):
+    old = back_up(tmp_path, receiver)
+    edit(old, "operator", lambda text: text.replace("refuse_unsafe = true\n", ""))
+    with init_copy(tmp_path) as copy:
+        receiver.register(copy["a"])
+        copy.start()
+        wait_until("the webhook has a sender", lambda: copy["a"].metric("webhook_is_sender"))
 
 
 @pytest.mark.parametrize("shards", [0, 1])
@@ -85,5 +96,6 @@ def test_an_edge_only_node_learns_of_a_restored_file(tmp_path, receiver, order):
         for name in order:
             copy.spawn(name)
             wait_until("the node has started", lambda it=copy[name]: "started" in it.log.read_text())
+            assert "webhook_lag_seconds" not in copy[name].admin("/metrics")
         copy["e"].wait()
         assert_held_until_chosen(copy, "e", receiver)
