@@ -139,6 +139,7 @@ export const defaultTexts = {
   send: "Send",
   editing: "Edit your message",
   stillEditing: "Send or cancel your current edit first.",
+  editOutdated: "The chat was restored, so your edit was not saved. Its text is in the message box.",
   everyone: "Everyone here",
   typing: (names: string[]): string => (names.length > 2 ? "Several people are typing" : `${names.join(" and ")} ${names.length === 1 ? "is" : "are"} typing`),
 

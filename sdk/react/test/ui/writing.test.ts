@@ -70,6 +70,21 @@ test("an edit is not replaced by another, and is shown in full after a refusal",
   assert.equal(await page.getByRole("dialog").getByText("better").innerText(), text);
 });
 
+test("an edit that began under another cluster id is not saved, and keeps its text", async (t) => {
+  const page = await enter(t, "cleo");
+  const box = page.locator("textarea");
+  await type(page, "first");
+  await message(page, "first").hover();
+  await button(message(page, "first"), "Edit").click();
+  await box.fill("better");
+
+  await page.evaluate('void Object.defineProperty(client, "cluster", { value: "recovered" })');
+  await box.press("Enter");
+  await page.getByText("your edit was not saved").waitFor();
+  assert.equal(await box.inputValue(), "better");
+  assert.equal(await message(page, "first").count(), 1);
+});
+
 test("text from an office program is pasted as text, and a failed upload waits for a retry", async (t) => {
   const page = await enter(t, "dee");
   assert.equal(await paste(page, ["text/plain", "text/html"]), true);

@@ -98,7 +98,7 @@ function Box({ thread, label, setTyping }: { thread?: string; label: string; set
     if (key === "Enter" && !isTouchScreen()) submit();
     else if (key === "Escape" && editing) stopEditing();
     else if (key === "Tab" && suggestions[0]) complete(suggestions[0]);
-    else if (last) draft.set({ editing: { message: last, text: textOf(last) } });
+    else if (last) draft.set({ editing: { message: last, text: textOf(last), cluster: client.cluster } });
     else return;
     event.preventDefault();
   }

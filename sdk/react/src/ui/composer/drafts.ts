@@ -16,11 +16,18 @@ export interface Upload {
   error?: Error;
 }
 
+export interface Editing {
+  message: Message;
+  text: string;
+  /** The client's cluster id when the edit began. Under another id, the message's number can name another message. */
+  cluster: string | undefined;
+}
+
 interface DraftValue {
   text: string;
   uploads: readonly Upload[];
   /** The message that the box edits. The draft's own text returns afterwards. */
-  editing?: { message: Message; text: string };
+  editing?: Editing;
 }
 
 export class Draft {

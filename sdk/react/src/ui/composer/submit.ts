@@ -1,12 +1,11 @@
 // Sending a draft.
 //
 // Invariant: text that leaves the box is kept by the client, or returns to the box.
-import type { Message } from "tigerchat";
 import { attachmentsOf, withAttachments } from "tigerchat/attachments";
 import { EVERYONE, mentionsIn, textOf } from "../base/text.js";
 import { isKept, useUi } from "../context.js";
 import { useScope } from "../rooms/scope.js";
-import type { Draft } from "./drafts.js";
+import type { Draft, Editing } from "./drafts.js";
 
 export function useCanMentionRoom(): boolean {
   const { client } = useUi();
@@ -41,7 +40,14 @@ export function useSubmit(draft: Draft, thread: string | undefined): () => void 
     }
   }
 
-  async function edit(message: Message, text: string): Promise<void> {
+  async function edit(editing: Editing): Promise<void> {
+    const { message, cluster } = editing;
+    const text = editing.text.trim();
+    if (cluster && cluster !== client.cluster) {
+      draft.set({ editing: undefined, text: `${text}\n${draft.value.text}`.trim() });
+      return notify(texts.editOutdated);
+    }
+
     // A file may have been removed since the edit began.
     const { body } = draft.list?.messages.find(({ seq }) => seq === message.seq) ?? message;
     const attachments = attachmentsOf(body);
@@ -56,7 +62,7 @@ export function useSubmit(draft: Draft, thread: string | undefined): () => void 
     try {
       await writer.edit(room, message.seq!, withAttachments({ ...fields, text }, attachments), { mentions });
     } catch (error) {
-      if (!isKept(client, error)) draft.set(draft.value.editing ? { text: `${text}\n${draft.value.text}` } : { editing: { message, text } });
+      if (!isKept(client, error)) draft.set(draft.value.editing ? { text: `${text}\n${draft.value.text}` } : { editing });
       throw error;
     }
   }
@@ -64,6 +70,6 @@ export function useSubmit(draft: Draft, thread: string | undefined): () => void 
   return () => {
     if (!isKnown || isLocked) return notify(texts.roomNotLoaded);
     const { editing } = draft.value;
-    attempt(editing ? edit(editing.message, editing.text.trim()) : send());
+    attempt(editing ? edit(editing) : send());
   };
 }

@@ -67,7 +67,7 @@ export function Tools({ message, thread, onOpenThread }: MessageProps): ReactEle
   function edit(): void {
     const draft = drafts.of(room, thread);
     if (draft.hasUnsavedEdit) notify(texts.stillEditing);
-    else draft.set({ editing: { message, text: textOf(message) } });
+    else draft.set({ editing: { message, text: textOf(message), cluster: client.cluster } });
   }
 
   const erase = (): void => showDialog(
