@@ -283,11 +283,7 @@ pub fn learn_restore(config: &mut Config, credentials: Option<&Arc<Credentials>>
         return;
     };
 
-    let answers = ask_others(config, credentials, |remote| match remote.ask_value(&Request::Configuration) {
-        // An earlier release may refuse the question, and leaves no marker.
-        Err(LinkError::Refused(_)) => Some(Value::Null),
-        answer => answer.ok(),
-    });
+    let answers = ask_others(config, credentials, |remote| remote.ask_value(&Request::Configuration).ok());
     let mut end = Instant::now() + FIRST_IDS;
     while let Ok(answer) = answers.recv_timeout(end.saturating_duration_since(Instant::now())) {
         end = end.min(Instant::now() + AFTER_NO_LOG);
