@@ -211,6 +211,8 @@ fn check(fleet: &mut Fleet, shard: &cli::Shard, args: &Check, yes: bool) -> Resu
             "{undecided} objects are kept, because a peer may still return their messages: repeat the command once the \
              relays have caught up, and give --global if their rooms no longer exist"
         );
+    } else if undecided > 0 {
+        eprintln!("no erasure reaches {undecided} objects of global rooms: --remove-unknown decides them");
     }
     Ok(if agrees { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
