@@ -41,7 +41,8 @@ def test_a_failed_message_survives_restarts_unsent_until_it_is_cancelled(proxy, 
     first = start_app()
     Timeline(first, device, room).send(paste)
     wait_until("the message has failed", first.failed)
-    first.kill()
+    # A client may list a failure before its store has it. After a kill at that moment, the message is still pending.
+    first.close()
     attempts = len(proxy.params("publish"))
 
     proxy.disconnect()
