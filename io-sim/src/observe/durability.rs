@@ -223,6 +223,20 @@ impl World<'_> {
                 Left::Nothing => {}
             }
         }
+
+        // A primary that has not heard of a fork can still count an acknowledgement from an abandoned file.
+        for &place in &self.groups[&history.shard].abandoned {
+            let id = self.id_at(place);
+            let is_counted = whole.contains(&id) || harmed.contains(&id);
+            let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
+            if !is_counted
+                && self.history_at(place) == history
+                && self.left_on(disk, place, &trace, &covered[place]) == Left::Whole
+            {
+                harmed.push(id);
+            }
+        }
+
         self.observe_in(history, What::OnDisks { op, newest, whole, harmed });
     }
 

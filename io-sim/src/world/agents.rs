@@ -239,6 +239,7 @@ impl World<'_> {
         let (shard, replica) = self.key_at(place);
         if let Some(is_ahead) = self.is_ahead_of_fork(place) {
             if is_ahead {
+                self.group_mut(shard).abandoned.push(place);
                 return self.set_aside(place);
             }
             if let Some(file) = self.stored_log(place) {

@@ -32,6 +32,8 @@ const AT_KEY_SHARDS: Ppm = 400_000;
 pub(crate) struct Group {
     pub(crate) config: ShardConfig,
     pub(crate) places: Vec<Place>,
+    /// Those that have left `places` with a file that was ahead of a fork, and was kept.
+    pub(crate) abandoned: Vec<Place>,
     /// The number of ops that its histories have executed.
     pub(crate) executed: usize,
     /// Views in which some replica was normal. Those of the first shard are in [`World::views`].
@@ -41,8 +43,14 @@ pub(crate) struct Group {
 
 impl Group {
     pub(crate) fn new(config: ShardConfig) -> Self {
-        let (places, executed, views, new_views) = Default::default();
-        Self { config, places, executed, views, new_views }
+        Self {
+            config,
+            places: Vec::new(),
+            abandoned: Vec::new(),
+            executed: 0,
+            views: BTreeSet::new(),
+            new_views: NewViews::default(),
+        }
     }
 }
 
