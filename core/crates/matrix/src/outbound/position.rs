@@ -69,7 +69,10 @@ async fn rewind(cx: &Context, lost: u64) -> Result {
     } else {
         let after = cx.record().after_entry;
         let page = cx.history(None, json!({"until_time": after + 1, "limit": 1})).await?;
-        page.messages.last().map_or((page.first, String::new()), |it| (it.seq + 1, it.chain.clone()))
+
+        // A step forward would hide from the link, and from a rebuild, that entries have expired unread.
+        let earliest = page.first.min(lost);
+        page.messages.last().map_or((earliest, String::new()), |it| (it.seq + 1, it.chain.clone()))
     };
     cx.update(|it| (it.next, it.chain) = (next, chain));
     change_tag(cx);
