@@ -67,6 +67,9 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_022_003_680, "a fork keeps a write's first attempt, and Matrix has its lost retry"),
         (180_022_005_270, "an unused shard with mirrors begins again while its volumes are missing"),
         (180_022_013_380, "a sequence gets a receipt before a restore, and another after it"),
+        (180_032_000_910, "a recovery keeps an earlier attempt of an encrypted message with a key"),
+        (180_032_001_175, "the bridge loses its database at a restore, and a carried entry has expired"),
+        (180_032_001_897, "the bridge loses its database at a restore, and a sent entry has expired"),
         (
             180_022_010_525,
             "a recovery keeps a user's deletion, which is still running when the lost nodes return",

@@ -60,9 +60,16 @@ impl Ledger {
 
         match outcome {
             Err(error) if error.name == "key_conflict" => {
-                require(NAME, self.excuses_forgotten_key(host, key, leap), || {
+                if self.excuses_forgotten_key(host, key, leap) {
+                    return Ok(true);
+                }
+
+                // A fork can lose the acknowledged entry, and keep an earlier attempt with the same key.
+                let follows_fork = is_retry && self.first_position(key).point.forks < self.forks;
+                require(NAME, self.excuses(follows_fork.then_some("device-forgets-key")), || {
                     format!("{draft:?} with the key of draft {} has failed: {error}", key.first)
                 })?;
+                self.used_keys[at].claim = Some(Claim::Lost);
                 Ok(true)
             }
             Ok(result) if is_retry && result["duplicate"] == true => {
