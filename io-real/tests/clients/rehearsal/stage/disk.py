@@ -29,12 +29,15 @@ class SmallDisk(contextlib.AbstractContextManager):
     @contextlib.contextmanager
     def without_space(self) -> Iterator[None]:
         """Shrinks the volume to its contents, and enlarges it afterwards."""
-        # The kernel refuses the size if a file has grown meanwhile.
-        wait_until("the volume has shrunk", lambda: self.resize(shutil.disk_usage(self.path).used))
+        self.shrink()
         try:
             yield
         finally:
             assert self.resize(SIZE_MIB << 20)
+
+    def shrink(self) -> None:
+        # The kernel refuses the size if a file has grown meanwhile.
+        wait_until("the volume has shrunk", lambda: self.resize(shutil.disk_usage(self.path).used))
 
     def resize(self, size: int) -> bool:
         return subprocess.run(["mount", "-o", f"remount,size={size}", self.path]).returncode == 0

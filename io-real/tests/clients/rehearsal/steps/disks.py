@@ -13,7 +13,7 @@ from servers import wait_until
 LOST_SECONDS = 22
 FULL_SECONDS = 15
 BULK_ROOM = "bulk"
-BULK_BYTES = 1500
+BULK_BYTES = 6000
 
 
 def lose_disk(stage: Stage, record: Record, random: Random) -> None:
@@ -49,6 +49,9 @@ def fill_disk(stage: Stage, record: Record, random: Random) -> None:
 
     def is_write_refused() -> bool:
         """The log's space is allocated already, and the users alone would need minutes to make a file grow."""
+        # Replicas return free blocks to the file system, most of all after a split.
+        disk.shrink()
+
         for _ in range(10):
             stage.call(tenant, "publish", room=BULK_ROOM, body={"data": random.randbytes(BULK_BYTES).hex()})
         return stage.site[disk.node].metric("replica_disk_full") > 0
