@@ -77,4 +77,9 @@ class Backend:
         connection = http.client.HTTPConnection(node.host, node.port, timeout=REQUEST_SECONDS)
         with contextlib.closing(connection):
             connection.request("POST", "/v1/rpc", json.dumps(command).encode(), headers)
-            return json.load(connection.getresponse())
+            response = connection.getresponse()
+            body = response.read()
+
+        if response.status == http.client.SERVICE_UNAVAILABLE and not body:
+            raise http.client.HTTPException("the edge has stopped without a reply")
+        return json.loads(body)
