@@ -123,6 +123,7 @@ fn matrix_seeds_that_once_failed_pass() {
         (179_910_003_993, "the bridge crashes just after it has skipped an entry"),
         (180_001_000_891, "a repeat of a delivered event reaches a room that an upgrade has replaced"),
         (180_022_022_977, "an entry of a restored history expires before the bridge returns"),
+        (180_033_100_225, "a crash undoes an event's mapping, and a restore loses its entry"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }

@@ -31,7 +31,7 @@ struct Memory {
     /// The values before the uncommitted writes.
     undo: RefCell<Vec<(String, Option<String>)>>,
     text: RefCell<Option<String>>,
-    /// By event, the entries that it has ever been mapped to.
+    /// By event, the entries that it has ever been mapped to, except by writes that a crash has undone.
     mapped: RefCell<BTreeMap<String, Vec<u64>>>,
     /// The records that were written during a rebuild, since the last turn.
     rebuilding: RefCell<Vec<Value>>,
@@ -70,10 +70,20 @@ impl Store for Memory {
 impl Memory {
     fn roll_back(&self) {
         for (key, value) in self.undo.take().into_iter().rev() {
+            self.forget_mapping(&key);
             match value {
                 Some(value) => self.rows.borrow_mut().insert(key, value),
                 None => self.rows.borrow_mut().remove(&key),
             };
+        }
+    }
+
+    /// Takes the key of the last write, which a crash undoes.
+    fn forget_mapping(&self, key: &str) {
+        let Some((_, event)) = key.split_once("/events/") else { return };
+        let written = self.get(key).and_then(|it| it.parse().ok());
+        if let Some(entries) = self.mapped.borrow_mut().get_mut(event) {
+            entries.pop_if(|it| Some(*it) == written);
         }
     }
 }
