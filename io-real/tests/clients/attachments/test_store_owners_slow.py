@@ -92,11 +92,16 @@ def test_the_marker_of_an_edge_that_is_gone_is_renewed(tmp_path, model_store):
         return {version.id for name, version in model_store.visible().items() if "/edges/" in name}
 
     with Site(tmp_path, "ae") as site:
-        for name in "ae":
-            bucket.configure(site[name])
+        # The shard records the marker of whichever edge sweeps first, so only one has the store at first.
+        bucket.configure(site["e"])
         user_in(site.start(), "r")
         remove_one(chat_of(site, "ada", node="e"), bucket)
         site.stop("e")
+
+        site.stop("a")
+        bucket.configure(site["a"])
+        site.spawn("a")
+        site.ctl("wait", "a")
         remove_one(chat_of(site, "ada"), bucket)
         before = markers()
 
