@@ -130,6 +130,12 @@ fn matrix_seeds_that_once_failed_pass() {
 }
 
 #[test]
+fn a_bridge_database_from_before_a_fork_keeps_the_events_of_expired_entries() {
+    let simulation = Simulation::named("calm,shards=1,with=bridge+restore", 180_033_200_190).unwrap();
+    assert_eq!(judge_simulation(&simulation), None);
+}
+
+#[test]
 fn a_survivor_that_has_finished_a_key_rotation_can_be_recovered() {
     let recipe = "world plan=swarm,regions=2,shards=2 seed=180014100005 dice=180014100005\n";
     assert_eq!(judge_simulation(&Simulation::parse(recipe).unwrap()), None);

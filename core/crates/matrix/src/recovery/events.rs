@@ -7,7 +7,7 @@ use serde_json::json;
 use tigerchat_protocol::errors::ErrorCode;
 
 use super::entries::{NANOSECONDS_PER_MS, disregard, entry_for, mapping_for};
-use super::{Horizon, Survey, anchors, unplaced};
+use super::{Horizon, Survey, anchors, resumption, unplaced};
 use crate::chat::{EDIT, Entry, MESSAGE, REACTION, number_in, unless_denied};
 use crate::failure::Result;
 use crate::links::Context;
@@ -118,7 +118,12 @@ fn match_carried(cx: &Context, survey: &mut Survey, event: &Event) {
 async fn match_sent(cx: &Context, survey: &Survey, event: &Event, entries: &mut Vec<Entry>) -> Result {
     let mark = &event.content()[MARK];
     let seq = number_in(&mark["seq"]);
-    if number_in(&mark["epoch"]) != cx.link.epoch || seq < cx.record().next {
+    if number_in(&mark["epoch"]) != cx.link.epoch {
+        return Ok(());
+    }
+
+    let is_passed = seq < cx.record().next;
+    if is_passed && !has_later_tag(cx, event) {
         return Ok(());
     }
 
@@ -134,11 +139,15 @@ async fn match_sent(cx: &Context, survey: &Survey, event: &Event, entries: &mut 
     }
 
     let mapping = match entries.iter().find(|it| it.seq == seq) {
+        Some(_) if is_passed => return Ok(()),
         Some(entry) if shows(cx, event, entry) => {
             Mapping { reaction: reaction_in(cx, event), ..mapping_for(entry) }
         }
         None if !sending::has_mark(cx, event) => return Ok(()),
-        None if survey.is_room_gone || seq < survey.next_entry => mapping_without_entry(cx, event),
+        None if survey.is_room_gone || seq < survey.next_entry => {
+            drop_lost_mapping(cx, seq, event);
+            mapping_without_entry(cx, event)
+        }
         _ => {
             // A restore of the cluster has lost its entry. Such an event stays in Matrix.
             cx.mark_seen(&event.id);
@@ -147,6 +156,22 @@ async fn match_sent(cx: &Context, survey: &Survey, event: &Event, entries: &mut 
     };
     adopt(cx, seq, number_in(&mark["file"]) as usize, with_event(survey, mapping, event));
     Ok(())
+}
+
+/// Whether an unseen event was sent after a change of tag that the database lacks. A fork may have moved the link back then.
+fn has_later_tag(cx: &Context, event: &Event) -> bool {
+    let tag = &event.content()[MARK]["link"];
+    let record = cx.record();
+    let is_known = *tag == record.tag || record.former_tag.as_ref().is_some_and(|it| tag == it);
+    !is_known && !resumption::is_outdated(cx, event)
+}
+
+/// Once an entry has expired, only its event shows that a fork has lost an earlier entry with the same sequence number.
+fn drop_lost_mapping(cx: &Context, seq: u64, event: &Event) {
+    let Some(mapping) = cx.mapping(seq) else { return };
+    if mapping.time.is_some_and(|it| it < event.time()) {
+        cx.drop_mapping(seq, &mapping);
+    }
 }
 
 /// A redaction removes the mark, and leaves the entry's time.
