@@ -130,9 +130,13 @@ fn matrix_seeds_that_once_failed_pass() {
 }
 
 #[test]
-fn a_bridge_database_from_before_a_fork_keeps_the_events_of_expired_entries() {
-    let simulation = Simulation::named("calm,shards=1,with=bridge+restore", 180_033_200_190).unwrap();
-    assert_eq!(judge_simulation(&simulation), None);
+fn a_bridge_database_from_before_a_fork_redacts_no_last_copy() {
+    for (plan, seed) in [
+        ("calm,shards=1,with=bridge+restore", 180_033_200_190),
+        ("calm,shards=1,with=bridge+restore,older=bridge", 180_033_300_234),
+    ] {
+        assert_eq!(judge_simulation(&Simulation::named(plan, seed).unwrap()), None, "seed {seed}");
+    }
 }
 
 #[test]

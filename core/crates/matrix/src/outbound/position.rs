@@ -10,6 +10,7 @@ use crate::inbound::{commands, refusals};
 use crate::links::Context;
 use crate::output::Report;
 use crate::owed::gaps;
+use crate::recovery::events;
 
 pub(super) fn skip_gap(cx: &Context, first: u64) {
     gaps::note(cx, first);
@@ -35,6 +36,8 @@ pub(crate) async fn verify(cx: &Context) -> Result {
     let newest = cx.history(None, json!({"limit": 1})).await;
     let newest =
         newest.map_err(|it| if it.is_room_gone() { Code::RoomReplaced.failure(cause) } else { it })?;
+
+    events::account_for_sent(cx).await?;
     while let Some((seq, mapping)) = cx.last_mapping().filter(|it| it.0 >= newest.first) {
         if seq <= newest.head && cx.entry(seq).await?.is_none_or(|it| mapping.has_chain(&it.chain)) {
             break;

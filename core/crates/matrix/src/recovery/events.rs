@@ -9,7 +9,7 @@ use tigerchat_protocol::errors::ErrorCode;
 use super::entries::{NANOSECONDS_PER_MS, disregard, entry_for, mapping_for};
 use super::{Horizon, Survey, anchors, resumption, unplaced};
 use crate::chat::{EDIT, Entry, MESSAGE, REACTION, number_in, unless_denied};
-use crate::failure::Result;
+use crate::failure::{Result, unless_refused};
 use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
 use crate::matrix::event::Event;
@@ -37,6 +37,25 @@ pub(super) fn is_unaccounted(cx: &Context, event: &Event) -> bool {
     let first_unsent = [record.next, record.sending.as_ref().map_or(0, |it| it.further.len() as u64 + 1)];
     let is_given_up = record.former_tag.as_ref().is_some_and(|it| mark["link"] == *it);
     sending::has_mark(cx, event) && position >= first_unsent && !is_given_up
+}
+
+/// Looks for what the link has sent, before a fork makes it give up its tag. Those events would then count as leftovers,
+/// although they may be the last copies of their entries.
+pub(crate) async fn account_for_sent(cx: &Context) -> Result {
+    let mut from = cx.record().token.clone();
+    loop {
+        let page = unless_refused(cx.timeline(&cx.matrix_room(), from, false).await)?.unwrap_or_default();
+        for event in page.events.iter().flatten().filter(|it| cx.names.is_ours(&it.sender)) {
+            if !sending::recognize(cx, event) && is_unaccounted(cx, event) {
+                cx.update(|it| it.recovery.is_database_behind = true);
+            }
+        }
+
+        from = page.end;
+        if from.is_none() {
+            return Ok(());
+        }
+    }
 }
 
 pub(super) async fn match_page(cx: &Context, survey: &mut Survey, page: &Timeline) -> Result {

@@ -4,7 +4,7 @@
 
 pub(crate) mod anchors;
 pub(crate) mod entries;
-mod events;
+pub(crate) mod events;
 pub(crate) mod registry;
 mod resumption;
 pub(crate) mod unplaced;
