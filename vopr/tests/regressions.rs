@@ -130,9 +130,11 @@ fn matrix_seeds_that_once_failed_pass() {
 }
 
 #[test]
-fn a_bridge_database_from_before_a_fork_redacts_no_last_copy() {
+fn a_bridge_database_from_before_a_fork_leaves_one_copy_of_each_message() {
     for (plan, seed) in [
         ("calm,shards=1,with=bridge+restore", 180_033_200_190),
+        ("calm,shards=1,with=bridge+restore,older=bridge", 180_033_300_016),
+        ("calm,shards=1,with=bridge+restore,older=bridge", 180_033_300_219),
         ("calm,shards=1,with=bridge+restore,older=bridge", 180_033_300_234),
     ] {
         assert_eq!(judge_simulation(&Simulation::named(plan, seed).unwrap()), None, "seed {seed}");

@@ -46,8 +46,15 @@ pub(crate) async fn account_for_sent(cx: &Context) -> Result {
     loop {
         let page = unless_refused(cx.timeline(&cx.matrix_room(), from, false).await)?.unwrap_or_default();
         for event in page.events.iter().flatten().filter(|it| cx.names.is_ours(&it.sender)) {
-            if !sending::recognize(cx, event) && is_unaccounted(cx, event) {
+            if sending::recognize(cx, event) {
+                continue;
+            }
+
+            if is_unaccounted(cx, event) {
                 cx.update(|it| it.recovery.is_database_behind = true);
+            } else if is_second_copy(cx, event) {
+                // The mapping that proves it may be dropped next.
+                redactions::redact(cx, &cx.matrix_room(), &event.id, &event.sender).await?;
             }
         }
 
@@ -56,6 +63,16 @@ pub(crate) async fn account_for_sent(cx: &Context) -> Result {
             return Ok(());
         }
     }
+}
+
+/// Whether another event is mapped to the same entry and file.
+fn is_second_copy(cx: &Context, event: &Event) -> bool {
+    let mark = &event.content()[MARK];
+    let Some(mapping) = cx.mapping(number_in(&mark["seq"])) else { return false };
+    let mut events = [&mapping.event].into_iter().chain(&mapping.further);
+    let mapped = events.nth(number_in(&mark["file"]) as usize);
+
+    mapping.time == Some(event.time()) && mapped.is_some_and(|it| !it.is_empty() && *it != event.id)
 }
 
 pub(super) async fn match_page(cx: &Context, survey: &mut Survey, page: &Timeline) -> Result {
