@@ -40,6 +40,8 @@ pub(super) struct Import {
     /// `None` for an entry that an import makes this region write.
     pub(super) target: Option<EntryId>,
     pub(super) erased: Option<Digest>,
+    /// The origin knows that this message was published without files.
+    pub(super) has_no_files: bool,
 }
 
 impl Chat {
@@ -132,7 +134,7 @@ impl Chat {
             } else {
                 message.parent
             };
-            self.index_entry(id, &message, origin.id, import.and_then(|it| it.target), Seq(named));
+            self.index_entry(id, &message, origin.id, import, Seq(named));
         }
 
         // This may cut the entry that it names.

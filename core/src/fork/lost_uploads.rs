@@ -118,19 +118,22 @@ impl Search<'_> {
         let Some(message) = returned_message(entry, copy.region) else { return Ok(()) };
         for digits in entry.body.windows(2 * size_of::<AttachmentId>()) {
             let id = core::str::from_utf8(digits).ok().and_then(AttachmentId::parse);
-            if let Some(at) = id.and_then(|id| unnamed.binary_search_by(|it| it.id.cmp(&id)).ok()) {
-                self.reclaim(copy, message, &unnamed.remove(at))?;
+            if let Some(at) = id.and_then(|id| unnamed.binary_search_by(|it| it.id.cmp(&id)).ok())
+                && self.reclaim(copy, message, &unnamed[at])?
+            {
+                unnamed.remove(at);
             }
         }
         Ok(())
     }
 
+    /// Returns false if the message only quotes the id, so that the search must continue.
     fn reclaim(
         &mut self,
         copy: &ListedCopy<'_>,
         message: EntryId,
         name: &ObjectName,
-    ) -> Result<(), Unreadable> {
+    ) -> Result<bool, Unreadable> {
         let reclaim = Reclaim { id: name.id, message, size: self.comparison.size_of(name).into() };
         let subject = Subject { tenant: copy.tenant, room: copy.room, user: "" };
         let command = admin_command(Action::Attachment(subject, AttachmentChange::Reclaim(&reclaim)), None);
@@ -140,9 +143,10 @@ impl Search<'_> {
             Some(ErrorCode::AttachmentUnknown) => self.comparison.note_no_message(name, copy.has_all_entries),
             // The body has more ids than a message can have files, so this one stays undecided.
             Some(ErrorCode::QuotaExceeded) => {}
+            Some(Reclaim::ONLY_QUOTED) => return Ok(false),
             Some(error) => return Err(self.refusal(error)),
         }
-        Ok(())
+        Ok(true)
     }
 }
 

@@ -12,6 +12,7 @@ use super::hex::{self, Hex};
 use super::people::PersonId;
 use super::rooms::{Action, Context, RoomCommand, Subject, fingerprint};
 use super::stores::RecordChange;
+use crate::errors::ErrorCode;
 use crate::pool::Full;
 use crate::types::TenantId;
 
@@ -116,6 +117,11 @@ pub struct Reclaim {
     pub(crate) id: AttachmentId,
     pub(crate) message: EntryId,
     pub(crate) size: U64,
+}
+
+impl Reclaim {
+    /// The refusal for a message that was published without files. Another message may still have the file.
+    pub(crate) const ONLY_QUOTED: ErrorCode = ErrorCode::ParentUnknown;
 }
 
 /// The edit that takes a file off the message `parent`.

@@ -1,6 +1,6 @@
 //! A shard's part in settling the uploads to global rooms whose rows a restore or a fork has lost.
 //!
-//! Invariant: only an intact message gets a file back, and never a file that was removed from it.
+//! Invariant: only an intact message that had files gets one back, and never a file that was removed from it.
 
 use alloc::vec::Vec;
 
@@ -34,6 +34,8 @@ struct Claimant {
     /// The fingerprint of its author.
     owner: u64,
     is_full: bool,
+    /// It was published without files.
+    only_quotes: bool,
 }
 
 impl Chat {
@@ -62,7 +64,8 @@ impl Chat {
             || (summary.shows(FILE_REMOVED) && !has_records);
 
         let owner = trace.author_fingerprint();
-        (summary.flags & ERASED == 0 && !is_removed).then_some(Claimant { message, owner, is_full })
+        let claimant = Claimant { message, owner, is_full, only_quotes: trace.has_no_files };
+        (claimant.only_quotes || (summary.flags & ERASED == 0 && !is_removed)).then_some(claimant)
     }
 
     /// The limits on bytes do not apply, because the store has the object already.
@@ -78,9 +81,13 @@ impl Chat {
             return Ok(turn.outcome());
         }
 
-        let Some(Claimant { message, owner, is_full }) = self.claimant(source, room, reclaim) else {
+        let Some(Claimant { message, owner, is_full, only_quotes }) = self.claimant(source, room, reclaim)
+        else {
             return Err(turn.refused(ErrorCode::AttachmentUnknown));
         };
+        if only_quotes {
+            return Err(turn.refused(Reclaim::ONLY_QUOTED));
+        }
         if is_full {
             return Err(turn.refused(ErrorCode::QuotaExceeded));
         }

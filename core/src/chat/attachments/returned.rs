@@ -21,18 +21,19 @@ use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::attachments::{ATTACHMENTS_MAX, AttachmentId};
 use crate::wire::chat::KIND_MESSAGE;
-use crate::wire::global::{IS_ERASED, Item};
+use crate::wire::global::{HAS_NO_FILES, IS_ERASED, Item};
 use crate::wire::hex::{self, Hex};
 use crate::wire::rooms::fingerprint;
 
 /// The most ids of one body that are looked up. A body may also quote the files of other messages.
 const CANDIDATES_MAX: usize = 4 * ATTACHMENTS_MAX;
 
-/// The distinct ids in the body of an intact message that was written in the region `own`.
+/// The distinct ids in the body of an intact message that was written in the region `own`, and that may have files.
 #[inline(never)]
 fn candidates(item: &Item<'_>, own: u8) -> Vec<AttachmentId> {
     let mut ids = Vec::new();
-    if item.head.kind != KIND_MESSAGE || item.has(IS_ERASED) || item.id().region() != usize::from(own) {
+    let may_have_files = item.head.kind == KIND_MESSAGE && !item.has(IS_ERASED | HAS_NO_FILES);
+    if !may_have_files || item.id().region() != usize::from(own) {
         return ids;
     }
 

@@ -25,7 +25,8 @@ use crate::wire::chat::{Command, JSON, KIND_ERASURE, KIND_MESSAGE, Key, Publish}
 use crate::wire::codec::Put as _;
 use crate::wire::entry::Digest;
 use crate::wire::global::{
-    Field, IS_ERASED, IS_UNANNOUNCED, Item, KIND_STATE, LACKS_MENTIONS, MENTIONS_ALL, Provenance,
+    Field, HAS_NO_FILES, IS_ERASED, IS_UNANNOUNCED, Item, KIND_STATE, LACKS_MENTIONS, MENTIONS_ALL,
+    Provenance,
 };
 use crate::wire::rooms::{
     Action, Context, KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM, ShardEvent, Subject,
@@ -80,7 +81,12 @@ impl<'a> Arrival<'a> {
 
     fn import(&self, is_superseded: bool, erased: Option<Digest>) -> Import {
         let origin = Provenance::new(self.item.id(), self.item.head.origin.seq(), is_superseded);
-        Import { origin, target: Some(self.item.head.target), erased }
+        Import {
+            origin,
+            target: Some(self.item.head.target),
+            erased,
+            has_no_files: self.item.has(HAS_NO_FILES),
+        }
     }
 }
 
@@ -310,6 +316,7 @@ impl Chat {
             origin: self.next_origin(turn, id, &entry.key.0),
             target: None,
             erased: None,
+            has_no_files: false,
         });
 
         let seq = self.seq_of(erased).0;

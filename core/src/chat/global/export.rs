@@ -13,10 +13,10 @@ use super::erasure_records::RECORD_AUTHOR;
 use crate::chat::answer::{begin, refuse};
 use crate::chat::history;
 use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
-use crate::chat::ids::{RoomId, Seq};
+use crate::chat::ids::{MessageId, RoomId, Seq};
 use crate::chat::rows::erasure_records::ERASURE_RECORD;
-use crate::chat::rows::global::{DELETIONS_MAX, decode_fact, ended_key, latest_key};
-use crate::chat::rows::messages::MENTIONS_ROOM;
+use crate::chat::rows::global::{DELETIONS_MAX, Trace, decode_fact, ended_key, latest_key};
+use crate::chat::rows::messages::{ATTACHED, MENTIONS_ROOM};
 use crate::chat::rows::{Tag, key_of, number_of};
 use crate::chat::state::{Chat, NEVER_FULL};
 use crate::chat::tables::{self, CopyState, GlobalRow, RoomText, Row as _, records};
@@ -29,8 +29,8 @@ use crate::wire::chat::KIND_MESSAGE;
 use crate::wire::codec::Reader;
 use crate::wire::entry::Digest;
 use crate::wire::global::{
-    Batch, BatchHead, Entry, EntryId, Fact, Field, IS_ERASED, IS_UNANNOUNCED, Intent, Item, ItemHead,
-    LACKS_MENTIONS, MENTIONS_ALL, PeerPosition, Place, Provenance, REGIONS_MAX, Region,
+    Batch, BatchHead, Entry, EntryId, Fact, Field, HAS_NO_FILES, IS_ERASED, IS_UNANNOUNCED, Intent, Item,
+    ItemHead, LACKS_MENTIONS, MENTIONS_ALL, PeerPosition, Place, Provenance, REGIONS_MAX, Region,
 };
 use crate::wire::rooms::{KIND_EDIT, Texts};
 
@@ -347,6 +347,10 @@ impl Chat {
         }
 
         let trace = self.trace(source, own);
+        if trace.as_ref().is_some_and(|it| self.has_no_files(source, own, it)) {
+            flags |= HAS_NO_FILES;
+        }
+
         let is_unannounced = trace
             .as_ref()
             .is_some_and(|it| it.was_erased && !it.is_announced && !self.is_of_erased(source, id, it));
@@ -367,6 +371,18 @@ impl Chat {
             Item { head, author: entry.author, content_type: entry.content_type, content, facts: &facts };
         let removed_files = (entry.kind == KIND_EDIT).then(|| self.files_removed_by(source, own)).flatten();
         items.put_with(removed_files.as_deref(), &item);
+    }
+
+    /// Whether a message is known to have been published without files. Only its origin has rows for them.
+    fn has_no_files(&self, source: &mut Source<'_>, message: MessageId, trace: &Trace) -> bool {
+        if !self.rules().content || trace.kind != KIND_MESSAGE {
+            return false;
+        }
+        if trace.is_imported() {
+            trace.has_no_files
+        } else {
+            self.summary(source, message).flags & ATTACHED == 0
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use super::new_rows::NewRows;
 use super::packed::{Packed as _, packed};
 use super::people::person_key;
 use super::{Tag, key_of};
+use crate::chat::entries::Import;
 use crate::chat::ids::{MessageId, Person, Position, RoomId, Seq};
 use crate::chat::names::{StoredName, is_long_name};
 use crate::chat::state::{Chat, SECOND, Turn};
@@ -37,6 +38,7 @@ const WAS_ERASED: u8 = 1;
 const IS_ANNOUNCED: u8 = 2;
 const HAS_TARGET: u8 = 4;
 const HAS_KEY: u8 = 8;
+const HAS_NO_FILES: u8 = 16;
 
 /// From release 4 on, the kind of a reply in its room's merged order.
 pub(crate) const MERGED_REPLY: u8 = 0x80 | KIND_MESSAGE;
@@ -100,6 +102,8 @@ pub(crate) struct Trace {
     pub(crate) was_erased: bool,
     /// An entry has announced its erasure.
     pub(crate) is_announced: bool,
+    /// It has arrived as a message that was published without files.
+    pub(crate) has_no_files: bool,
     pub(crate) key: Key,
     /// The stored name, and the fingerprint of a long one.
     author: Bytes,
@@ -118,6 +122,10 @@ impl Trace {
     /// The author's id, unless the name is too long for a trace.
     pub(crate) fn person(&self, tenant: TenantId) -> Option<PersonId> {
         (self.long_author == 0).then(|| person_id(tenant, self.author()))
+    }
+
+    pub(crate) fn is_imported(&self) -> bool {
+        self.key.0 == self.id.to_bytes()
     }
 
     pub(crate) fn is_part(&self) -> bool {
@@ -228,6 +236,7 @@ impl Chat {
             kind,
             was_erased: flags & WAS_ERASED != 0,
             is_announced: flags & IS_ANNOUNCED != 0,
+            has_no_files: flags & HAS_NO_FILES != 0,
             key,
             author: concat(&[rest]),
             long_author,
@@ -238,10 +247,11 @@ impl Chat {
     #[inline(never)]
     pub(in crate::chat) fn put_trace(&mut self, entry: MessageId, trace: &Trace) {
         let target = if trace.target.stamp() > 0 { trace.target.as_bytes() } else { &[] };
-        let key = if trace.key.0 == trace.id.to_bytes() { &[] } else { &trace.key.0[..] };
+        let key = if trace.is_imported() { &[] } else { &trace.key.0[..] };
         let flag = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
         let flags = flag(WAS_ERASED, trace.was_erased)
             | flag(IS_ANNOUNCED, trace.is_announced)
+            | flag(HAS_NO_FILES, trace.has_no_files)
             | flag(HAS_TARGET, !target.is_empty())
             | flag(HAS_KEY, !key.is_empty());
         let head =
@@ -257,18 +267,19 @@ impl Chat {
         self.forest.rows.put(&by_id, life, &MergedEntry { position: entry.position, kind }.pack());
     }
 
-    /// Writes the rows of the entry that has just become the head. Only an import gives `target`. `named` is the
-    /// entry's parent or the entry that it erases, or zero.
+    /// Writes the rows of the entry that has just become the head. `named` is the entry's parent or the entry that it
+    /// erases, or zero.
     #[cold]
     pub(in crate::chat) fn index_entry(
         &mut self,
         id: RoomId,
         entry: &MessageEvent<'_>,
         own: EntryId,
-        target: Option<EntryId>,
+        import: Option<&Import>,
         named: Seq,
     ) {
         let source = &mut Source::fetched();
+        let target = import.and_then(|it| it.target);
         let kind = entry.kind;
         let position = self.entry_at(id, Seq(entry.seq)).position;
         let parent =
@@ -282,6 +293,7 @@ impl Chat {
             kind,
             was_erased: entry.erased.is_some(),
             is_announced: false,
+            has_no_files: self.rules().content && import.is_some_and(|it| it.has_no_files),
             key: entry.key,
             author: concat(&[StoredName::of(entry.author).as_bytes()]),
             long_author: if is_long_name(entry.author) { fingerprint(entry.author) } else { 0 },

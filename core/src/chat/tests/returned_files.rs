@@ -67,6 +67,14 @@ fn removals(shard: &mut Harness) -> Vec<AttachmentId> {
     }
 }
 
+/// What the fork loses besides bob's message.
+#[derive(Default)]
+struct Loss {
+    has_uploads: bool,
+    /// An earlier message of ann, which has the same body and no files.
+    has_quote: bool,
+}
+
 struct Forked {
     home: Harness,
     peer: Harness,
@@ -74,19 +82,20 @@ struct Forked {
     named: AttachmentId,
     /// Another upload of bob, and an upload of ann whose id the message quotes.
     unused: [AttachmentId; 2],
+    lost_messages: u64,
 }
 
 impl Forked {
     /// All uploads are due, and the home has yet to record its new history.
     fn new() -> Self {
-        Self::losing(false)
+        Self::losing(Loss::default())
     }
 
     fn without_uploads() -> Self {
-        Self::losing(true)
+        Self::losing(Loss { has_uploads: true, ..Loss::default() })
     }
 
-    fn losing(loses_uploads: bool) -> Self {
+    fn losing(loss: Loss) -> Self {
         let mut old = Harness::of_release(RELEASE);
         let mut peer = Peer::of(&mut old);
         old.chat.set_history(1, false);
@@ -97,9 +106,13 @@ impl Forked {
         let named = upload(&mut old, BOB);
         let unused = [BOB, ANN].map(|by| upload(&mut old, by));
         old.flush();
-        let mut home = if loses_uploads { before_uploads } else { old.replica() };
+        let mut home = if loss.has_uploads { before_uploads } else { old.replica() };
 
         let body = format!(r#"["{0}","{0}","{1}"]"#, Hex(named.as_bytes()), Hex(unused[1].as_bytes()));
+        if loss.has_quote {
+            let quote = publish(Publish { body: body.as_bytes(), ..old.entry(ANN, 0) });
+            assert_eq!(old.run_from_disk(&encode(Action::Plain(quote), None)).error, None);
+        }
         let lost = publish(Publish { body: body.as_bytes(), ..old.entry(BOB, 0) });
         let guard = Guard { attachments: Some(named.as_bytes()), ..Guard::default() };
         assert_eq!(old.run_from_disk(&encode(Action::Plain(lost), Some(guard))).error, None);
@@ -107,7 +120,7 @@ impl Forked {
 
         let_uploads_become_due(&mut home);
         home.chat.set_history(2, false);
-        Self { home, peer: peer.shard, named, unused }
+        Self { home, peer: peer.shard, named, unused, lost_messages: 1 + u64::from(loss.has_quote) }
     }
 
     fn next_import(&mut self, after: PeerPosition) -> Vec<u8> {
@@ -130,7 +143,7 @@ impl Forked {
         assert_eq!(removals(&mut self.home), []);
 
         let entries = self.next_import(PeerPosition::read_from_prefix(&outcome.chain.0).unwrap().0);
-        assert_eq!(self.home.probe(&entries).seq, 1);
+        assert_eq!(self.home.probe(&entries).seq, self.lost_messages);
     }
 
     /// The states of the message's file and of bob's unused upload, after an operator's search.
@@ -153,7 +166,8 @@ impl Forked {
     }
 
     fn erasure(&self) -> Vec<u8> {
-        self.home.erasing(self.home.chat.room(TENANT, "r").unwrap().epoch, 2, Finding::Nothing)
+        let epoch = self.home.chat.room(TENANT, "r").unwrap().epoch;
+        self.home.erasing(epoch, 1 + self.lost_messages, Finding::Nothing)
     }
 }
 
@@ -177,9 +191,14 @@ impl Shards for Operator<'_> {
 
 impl WritableShards for Operator<'_> {
     fn submit(&mut self, _: ShardId, command: &[u8]) -> Result<Option<ErrorCode>, Unreadable> {
-        let Some(other) = self.before_commit.take() else { return Ok(self.shard.probe(command).error) };
-        assert_eq!(self.shard.run_from_disk(&other).error, None);
-        Ok(self.shard.run_from_disk(command).error)
+        if let Some(other) = self.before_commit.take() {
+            assert_eq!(self.shard.run_from_disk(&other).error, None);
+        }
+
+        // A probe expects success.
+        self.shard.flush();
+        let refusal = self.shard.replica().run_from_disk(command).error;
+        Ok(refusal.or_else(|| self.shard.probe(command).error))
     }
 }
 
@@ -202,6 +221,31 @@ fn a_lost_upload_is_unknown_if_its_message_is_erased_during_or_before_the_search
     forked.catch_up();
     assert_eq!(forked.settle(Some(forked.erasure())), [ObjectState::Unknown; 2]);
     assert_eq!(forked.settle(None), [ObjectState::Unknown; 2]);
+}
+
+#[test]
+fn a_quote_does_not_keep_the_lost_upload_of_an_erased_message() {
+    let mut forked = Forked::losing(Loss { has_uploads: true, has_quote: true });
+    forked.catch_up();
+    assert_eq!(forked.home.run_from_disk(&forked.erasure()).error, None);
+    assert_eq!(forked.settle(None), [ObjectState::Unknown; 2]);
+}
+
+#[test]
+fn an_earlier_quote_does_not_take_a_lost_upload_from_its_message() {
+    let mut forked = Forked::losing(Loss { has_uploads: true, has_quote: true });
+    forked.catch_up();
+    assert_eq!(forked.settle(None), [ObjectState::Served, ObjectState::Unknown]);
+
+    assert_eq!(forked.home.run_from_disk(&forked.erasure()).error, None);
+    assert_eq!(removals(&mut forked.home), [forked.named]);
+}
+
+#[test]
+fn a_quote_does_not_take_its_authors_unused_upload() {
+    let mut forked = Forked::losing(Loss { has_quote: true, ..Loss::default() });
+    forked.catch_up();
+    assert_eq!(removals(&mut forked.home), forked.unused);
 }
 
 #[test]

@@ -24,6 +24,8 @@ pub(crate) const LACKS_MENTIONS: u8 = 4;
 pub(super) const IS_IDENTITY: u8 = 8;
 /// The content of this item of state is the ids of the files that the next item removes. Before release 4, a region ignores it.
 const REMOVES_FILES: u8 = 16;
+/// This message was published without files, so its body can only quote an id. Before release 4, a region ignores the flag.
+pub(crate) const HAS_NO_FILES: u8 = 32;
 /// This message mentions the whole room. Before release 4, a region ignores the flag.
 pub(crate) const MENTIONS_ALL: u8 = 64;
 /// The rank of what a room's creation has set. A role has it as its `number`, and a setting as its `code`.

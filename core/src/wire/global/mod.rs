@@ -8,8 +8,8 @@ mod regions;
 mod requests;
 
 pub(crate) use self::batch::{
-    Batch, BatchHead, Fact, Field, INITIAL, IS_ERASED, IS_UNANNOUNCED, Intent, Item, ItemHead, KIND_STATE,
-    LACKS_MENTIONS, MENTIONS_ALL, PeerPosition, Place,
+    Batch, BatchHead, Fact, Field, HAS_NO_FILES, INITIAL, IS_ERASED, IS_UNANNOUNCED, Intent, Item, ItemHead,
+    KIND_STATE, LACKS_MENTIONS, MENTIONS_ALL, PeerPosition, Place,
 };
 pub(crate) use self::entry::{Entry, EntryId, Provenance};
 pub(crate) use self::identity::RoomIdentity;
