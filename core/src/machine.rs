@@ -95,8 +95,9 @@ pub trait Machine {
 
     /// Announces the id of this replica's log, which a restore or a fork changes. It is not part of the state, and may
     /// affect only queries. Zero stands for none. `is_restored` holds until a restored replica's first restart.
+    /// `inherited_op` is the last op from before the restore or the fork, or zero if the replica does not know it.
     #[doc(hidden)]
-    fn set_history(&mut self, _id: u32, _is_restored: bool) {}
+    fn set_history(&mut self, _id: u32, _is_restored: bool, _inherited_op: u64) {}
 
     /// The command that records the announced id, while the state needs it and has another.
     #[doc(hidden)]

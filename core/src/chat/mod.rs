@@ -215,14 +215,15 @@ impl Machine for Chat {
         self.entry_view = view;
     }
 
-    fn set_history(&mut self, id: u32, is_restored: bool) {
+    fn set_history(&mut self, id: u32, is_restored: bool, inherited_op: u64) {
         self.history_id = id;
+        self.inherited_op = inherited_op;
         self.is_restored = is_restored;
     }
 
     fn history_command(&self) -> Option<Vec<u8>> {
         self.must_record_history()
-            .then(|| global::history_command(self.history_id, self.is_from_older_backup()))
+            .then(|| global::history_command(self.history_id, self.has_inherited_copies()))
     }
 
     fn fence_of(&self, shard: ShardId) -> Option<u64> {

@@ -74,6 +74,10 @@ pub struct Chat {
     pub(super) history_id: u32,
     /// Whether this is the first run of a restored replica. Not part of the state.
     pub(super) is_restored: bool,
+    /// The last op that this replica's log has from before a restore or a fork, or zero. Not part of the state.
+    pub(super) inherited_op: u64,
+    /// The op that has added the first global room, or zero if this process has not executed it. Not part of the state.
+    pub(super) first_copy_op: u64,
     /// Whether this process has upgraded a state with global rooms. Not part of the state.
     pub(super) had_copies_at_upgrade: bool,
 }
@@ -114,6 +118,8 @@ impl Chat {
             entry_view: 0,
             history_id: 0,
             is_restored: false,
+            inherited_op: 0,
+            first_copy_op: 0,
             had_copies_at_upgrade: false,
         }
     }

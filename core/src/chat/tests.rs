@@ -12,6 +12,7 @@ mod retention;
 mod returned_files;
 mod revocations;
 mod stale_findings;
+mod withholding;
 
 use alloc::format;
 use alloc::string::String;

@@ -333,7 +333,7 @@ impl<M: Machine> Replica<M> {
             timers: Timers::default(),
             aligns_ticks: false,
             sole_client: None,
-            histories: Histories::default(),
+            histories: Histories::of(superblock.durable()),
             mirror: members.is_mirror.then(Box::default),
             mirroring: Mirroring::default(),
             status: Status::Recovering,

@@ -278,7 +278,7 @@ impl Chat {
         let subject = first.action(0).subject();
         self.check_new_room(turn, subject.tenant, subject.room, "")?;
         self.check_arrival(turn, None, first)?;
-        self.add_global_table()?;
+        self.add_global_table(turn)?;
 
         let id = self.insert_room(turn, subject, feed);
         let roles = Roles { own: head.to, ..head.roles };

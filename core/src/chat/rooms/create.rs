@@ -115,7 +115,7 @@ impl Chat {
 
         let bytes: u64 = roles.keys().map(|name| MEMBER_BYTES + 2 * name.len() as u64).sum();
         self.check_row_space(Claim::Bulk(if regions.is_some() { 2 * bytes } else { bytes }))?;
-        regions.map_or(Ok(()), |_| self.add_global_table())?;
+        regions.map_or(Ok(()), |_| self.add_global_table(turn))?;
 
         let id = self.insert_room(turn, Subject { tenant, room: entry.room, user }, feed);
         Details::at_mut(&mut self.forest, id).kind =
@@ -228,7 +228,7 @@ impl Chat {
 
     /// Adds the table of global rooms unless the shard has it.
     #[cold]
-    pub(in crate::chat) fn add_global_table(&mut self) -> Result<(), ErrorCode> {
+    pub(in crate::chat) fn add_global_table(&mut self, turn: Turn) -> Result<(), ErrorCode> {
         // Tables are numbered without gaps.
         if !self.stored.are_counted() {
             self.start_counting();
@@ -237,8 +237,13 @@ impl Chat {
         let mut shapes: Vec<_> = self.forest.tables().collect();
         shapes.push(GlobalRow::shape(self.limits.rooms));
 
-        let has_it = self.forest.slots(GlobalRow::TABLE) > 0
-            || (self.stored.are_counted() && self.forest.grow(self.forest.rooms(), &shapes, 1));
+        let had_it = self.forest.slots(GlobalRow::TABLE) > 0;
+        if !had_it {
+            self.first_copy_op = turn.op;
+        }
+
+        let has_it =
+            had_it || (self.stored.are_counted() && self.forest.grow(self.forest.rooms(), &shapes, 1));
         if self.prefetched.refuses_misses {
             // A table cannot be taken back, so its first rows must stay too. The command has changed nothing else yet.
             self.forest.begin_undo_log();

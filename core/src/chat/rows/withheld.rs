@@ -23,13 +23,19 @@ impl Chat {
     }
 
     fn has_unrecorded_loss(&self) -> bool {
-        self.is_other_history(self.history_id) || self.is_from_older_backup()
+        self.is_other_history(self.history_id) || self.has_inherited_copies()
     }
 
-    /// Whether the global rooms come from a backup of release 3, which has no id that would show the restore.
-    pub(in crate::chat) fn is_from_older_backup(&self) -> bool {
+    /// Whether the global rooms come from another log, although the state has no id that would show that. Release 3 records
+    /// none, and release 4 records it only after the shard's first global room.
+    pub(in crate::chat) fn has_inherited_copies(&self) -> bool {
         let has_older_copies = self.had_copies_at_upgrade || !self.rules().global_guarantees;
-        self.is_restored && has_older_copies && self.history_note().is_none()
+        let is_inherited = if has_older_copies {
+            self.is_restored
+        } else {
+            self.inherited_op > 0 && self.first_copy_op <= self.inherited_op
+        };
+        is_inherited && self.history_note().is_none()
     }
 
     /// Whether this region has been detached from a global room.

@@ -3,6 +3,7 @@
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use super::misses::{ADMIN, ANN, BOB, Peer, encode, regions};
+use super::withholding::record_history;
 use super::*;
 use crate::chat::comparison::{Comparison, ObjectState, StoredObject};
 use crate::chat::global::ExportQuery;
@@ -37,14 +38,6 @@ fn let_uploads_become_due(shard: &mut Harness) {
     for _ in 0..KEEP_S {
         shard.run_from_disk(&encode(Action::Attachment(ADMIN, AttachmentChange::Forget(&[])), None));
     }
-}
-
-fn record_history(shard: &mut Harness) {
-    let command = shard.chat.history_command().unwrap();
-    shard.flush();
-    shard.fetch(&command);
-    shard.chat.apply(shard.at(), 0, &command, &mut Vec::new(), &mut Vec::new());
-    assert_eq!(shard.chat.history_command(), None);
 }
 
 /// The objects that a sweep would remove. Its pages have two items.
@@ -98,7 +91,7 @@ impl Forked {
     fn losing(loss: Loss) -> Self {
         let mut old = Harness::of_release(RELEASE);
         let mut peer = Peer::of(&mut old);
-        old.chat.set_history(1, false);
+        old.chat.set_history(1, false, 0);
         record_history(&mut old);
 
         old.flush();
@@ -119,7 +112,7 @@ impl Forked {
         peer.catch_up(&mut old);
 
         let_uploads_become_due(&mut home);
-        home.chat.set_history(2, false);
+        home.chat.set_history(2, false, 0);
         Self { home, peer: peer.shard, named, unused, lost_messages: 1 + u64::from(loss.has_quote) }
     }
 

@@ -11,6 +11,7 @@ use core::time::Duration;
 use crate::io::Effects;
 use crate::machine::Machine;
 use crate::shard::lineage::HistoryId;
+use crate::store::superblock::Superblock;
 use crate::types::{Instant, ReplicaId};
 use crate::vsr::replica::{Ignored, Replica};
 use crate::wire::entry::EntryHeader;
@@ -28,6 +29,19 @@ pub(in crate::vsr) struct Histories {
     identifies: bool,
     /// When a member last sent a frame of another history.
     foreign_at: Option<Instant>,
+    /// The last op from before the restore or the fork of this file, or zero if the superblock no longer shows it.
+    inherited_op: u64,
+}
+
+impl Histories {
+    /// Takes the superblock as the replica has found it.
+    pub(in crate::vsr) fn of(superblock: &Superblock) -> Self {
+        // A fork skips a config number, so its members follow from no entry of its log.
+        let is_forked = |head: &EntryHeader| head.config.get() + 1 < superblock.members.number;
+        let is_new = |head: &&EntryHeader| superblock.incarnation == 0 || is_forked(head);
+        let head = superblock.suffix.first().filter(|_| superblock.lineage > 0).filter(is_new);
+        Self { inherited_op: head.map_or(0, |it| it.op.get()), ..Self::default() }
+    }
 }
 
 impl<M: Machine> Replica<M> {
@@ -51,7 +65,8 @@ impl<M: Machine> Replica<M> {
 
         // A shard that is held at an earlier release could never end the wait.
         let may_wait = Rules::of(self.advertised_release()).global_guarantees && !self.is_offline();
-        self.machine.set_history(id, is_first_run && may_wait);
+        let inherited_op = if may_wait { self.histories.inherited_op } else { 0 };
+        self.machine.set_history(id, is_first_run && may_wait, inherited_op);
     }
 
     /// Primary: queues the command by which the state learns of a restore or a fork. Returns false if that command is due
