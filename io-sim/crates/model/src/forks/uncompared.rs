@@ -81,7 +81,7 @@ impl Uncompared {
         }
 
         // The room's shard may have kept its copy of a block that the first shard has lost.
-        if call.method == "reactions" {
+        if call.method == "reactions" || (call.method == "history" && call.is_set("current")) {
             return self.lost_blocks.iter().any(|(blocker, _)| blocker == call.user());
         }
 

@@ -183,9 +183,11 @@ impl Workload {
                     self.remarks.extend((!self.script.is_audit_due).then_some(Remark::Audited));
                 }
                 Probe::Call(call) => {
+                    // The prober's own blocks can be in doubt too.
+                    let call = Call { login: self.clients[BACKEND].login.clone(), ..*call };
                     let is_allowed =
                         |it: &Call| !self.auditor.uncompared.concern(it) && !self.disturbs_doubts(it);
-                    if let Some(call) = probes::complete(&self.auditor, *call).filter(is_allowed) {
+                    if let Some(call) = probes::complete(&self.auditor, call).filter(is_allowed) {
                         return Some(Probe::Call(call.into()));
                     }
                 }
