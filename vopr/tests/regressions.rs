@@ -67,6 +67,8 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_022_003_680, "a fork keeps a write's first attempt, and Matrix has its lost retry"),
         (180_022_005_270, "an unused shard with mirrors begins again while its volumes are missing"),
         (180_022_013_380, "a sequence gets a receipt before a restore, and another after it"),
+        (180_040_000_075, "a backup ends with its shard's first global room"),
+        (180_040_000_335, "an audit reads reactions while a lost block is in doubt"),
         (180_032_000_910, "a recovery keeps an earlier attempt of an encrypted message with a key"),
         (180_032_001_175, "the bridge loses its database at a restore, and a carried entry has expired"),
         (180_032_001_897, "the bridge loses its database at a restore, and a sent entry has expired"),
@@ -139,6 +141,12 @@ fn a_bridge_database_from_before_a_fork_leaves_one_copy_of_each_message() {
     ] {
         assert_eq!(judge_simulation(&Simulation::named(plan, seed).unwrap()), None, "seed {seed}");
     }
+}
+
+#[test]
+fn a_bridge_finds_a_late_event_whose_transaction_its_database_has_lost() {
+    let plan = "calm,shards=1,with=bridge+restore,older=bridge";
+    assert_eq!(judge_simulation(&Simulation::named(plan, 180_040_100_040).unwrap()), None);
 }
 
 #[test]

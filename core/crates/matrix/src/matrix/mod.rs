@@ -202,6 +202,7 @@ impl Port {
             .ok_or_else(unexpected)
     }
 
+    /// Reading backward without a token only asks where the timeline ends.
     pub(crate) async fn timeline(
         &self,
         room: &str,
@@ -216,7 +217,7 @@ impl Port {
             end: Option<String>,
         }
 
-        let limit = if is_backward { 1 } else { self.timing.page };
+        let limit = if is_backward && from.is_none() { 1 } else { self.timing.page };
         let request = Request::Messages { room: room.into(), from: from.clone(), is_backward, limit };
         let body = self.send_request(request).await?;
         let Page { chunk, start, end } = parse(&body)?;

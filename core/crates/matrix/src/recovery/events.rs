@@ -42,6 +42,12 @@ pub(super) fn is_unaccounted(cx: &Context, event: &Event) -> bool {
 /// Looks for what the link has sent, before a fork makes it give up its tag. Those events would then count as leftovers,
 /// although they may be the last copies of their entries.
 pub(crate) async fn account_for_sent(cx: &Context) -> Result {
+    // A link that is rebuilt from the registry has no position yet, and its survey reads the timeline anyway.
+    if cx.record().token.is_none() && cx.record().recovery.is_database_behind {
+        return Ok(());
+    }
+
+    super::accept_invitation(cx).await?;
     let mut from = cx.record().token.clone();
     loop {
         let page = unless_refused(cx.timeline(&cx.matrix_room(), from, false).await)?.unwrap_or_default();

@@ -5,6 +5,7 @@
 pub(crate) mod anchors;
 pub(crate) mod entries;
 pub(crate) mod events;
+mod late_events;
 pub(crate) mod registry;
 mod resumption;
 pub(crate) mod unplaced;
@@ -154,7 +155,7 @@ async fn advance(cx: &Context, survey: &mut Survey) -> Result {
             if page.events.iter().flatten().any(|it| events::is_unaccounted(cx, it)) {
                 cx.update(|it| it.recovery.is_database_behind = true);
             } else if !survey.turn_page(cx, page) {
-                survey.begin(cx, if recovery.is_homeserver_behind { Stage::Resumption } else { Stage::Done });
+                end_detection(cx, survey).await;
             }
         }
         Stage::Matching => {
@@ -177,14 +178,35 @@ async fn advance(cx: &Context, survey: &mut Survey) -> Result {
     Ok(())
 }
 
+/// Follows a detection that has found nothing to rebuild after the link's position.
+async fn end_detection(cx: &Context, survey: &mut Survey) {
+    if cx.record().recovery.is_homeserver_behind {
+        return survey.begin(cx, Stage::Resumption);
+    }
+
+    if cx.record().ending.is_none() && !survey.is_room_gone {
+        late_events::search(cx).await;
+    }
+    let is_behind = cx.record().recovery.is_database_behind;
+    survey.begin(cx, if is_behind { Stage::Matching } else { Stage::Done });
+}
+
+/// Returns to the current Matrix room, if the bot has been removed and invited again.
+async fn accept_invitation(cx: &Context) -> Result {
+    if cx.record().is_invited {
+        let join = Request::Join { sender: cx.names.bot(), room: cx.matrix_room(), via: None };
+        unless_refused(cx.execute(join).await)?;
+        cx.update(|it| it.is_invited = false);
+    }
+    Ok(())
+}
+
 /// A Matrix room that the bot cannot read counts as empty, unless the link is to continue in it.
 async fn read_page(cx: &Context, survey: &Survey) -> Result<Timeline> {
     let room = survey.matrix_room(cx);
     let is_needed = survey.room == cx.room_index() && cx.record().ending.is_none() && !survey.is_room_gone;
-    if is_needed && cx.record().is_invited {
-        let join = Request::Join { sender: cx.names.bot(), room: room.clone(), via: None };
-        unless_refused(cx.execute(join).await)?;
-        cx.update(|it| it.is_invited = false);
+    if is_needed {
+        accept_invitation(cx).await?;
     }
 
     match cx.timeline(&room, survey.token.clone(), false).await {
