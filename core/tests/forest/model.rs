@@ -395,6 +395,24 @@ impl Fixture {
         }
     }
 
+    /// The most blocks that a page with these messages and bytes may read.
+    fn blocks_at_most(&self, room: u32, seqs: &[u64], bytes: usize) -> usize {
+        let messages = seqs.iter().map(|seq| &self.model.rooms[&room][*seq as usize - 1]);
+        let erased = Vec::from_iter(messages.filter(|it| it.is_erased).map(|it| it.content.len()));
+        let runs = self.forest.tree().runs().count();
+
+        // Blocks are filled to at least three quarters, but an erasure rewrites a block with a digest in place of the content.
+        let shrunk_by: usize = erased.iter().map(|size| size.saturating_sub(size_of::<Digest>())).sum();
+        let filled = (bytes + shrunk_by) / (self.forest.shape().grid.body_max() * 3 / 4);
+
+        // A digest that is longer than its content can split a block. In a run's first block, it may precede the page.
+        let has_grown = |it: &Message| it.is_erased && it.content.len() < size_of::<Digest>();
+        let split_before = if self.model.rooms.values().flatten().any(has_grown) { runs } else { 0 };
+        let split = erased.iter().filter(|size| **size < size_of::<Digest>()).count();
+
+        2 * runs + filled + split_before + split
+    }
+
     /// Asserts that a page matches the model and stays within its read bound.
     pub(crate) fn check_page(&mut self, room: u32, from: u64, direction: Direction, limit: u32) -> u32 {
         let (first, last) = (self.model.first(room), self.model.head(room));
@@ -434,9 +452,7 @@ impl Fixture {
             Direction::Down => (first..=from.min(last)).rev().take(limit as usize).collect(),
         };
         assert_eq!(seqs, expected, "room {room} from {from} {direction:?} limit {limit}");
-        // Blocks are at least three quarters full, but for the last of each part of a run.
-        let body = self.forest.shape().grid.body_max();
-        let bound = 2 * self.forest.tree().runs().count() + bytes / (body * 3 / 4);
+        let bound = self.blocks_at_most(room, &seqs, bytes);
         assert!(page.blocks as usize <= bound, "{} blocks for {bytes} bytes", page.blocks);
         let is_on_disk = |seq: &u64| {
             self.forest.view().memory.iter().all(|table| table.get(Key { room, seq: *seq }).is_none())
