@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn the_bridge_recovers_from_the_older_stores_that_an_option_puts_back() {
-        let run = io_sim::Simulation::named("matrix,older=bridge+homeserver", 1).unwrap();
+        let run = io_sim::Simulation::named("matrix,older=bridge+homeserver", 3).unwrap();
         let result = crate::run::follow_simulation(&run, &mut |_| {}, None);
         assert_eq!(result.coverage.matrix.sums["older stores"], 2);
         assert_eq!(result.failure, None);
