@@ -231,7 +231,10 @@ fn the_wan_preset_works_behind_proxies_with_round_trips_of_150_ms() {
     }
     nodes.start_all(&ABC);
     assert_eq!(ABC.map(|name| nodes.client(name).publish(name)), [Ok(1), Ok(2), Ok(3)]);
-    nodes.operate("transfer-leader --to 2").unwrap();
+
+    // If the target stalls, the view change that follows takes longer than the command waits.
+    let transfer = || nodes.operate("transfer-leader --to 2");
+    transfer().or_else(|_| transfer()).or_else(|_| transfer()).unwrap();
     nodes.processes.remove("c");
     assert_eq!(nodes.client("a").publish("after failover"), Ok(4));
     assert_eq!(history(&nodes, "b"), ["a", "b", "c", "after failover"]);
