@@ -10,6 +10,7 @@ use super::ids::{MessageId, Position, RoomId, Seq};
 use super::keys::FirstResult;
 use super::rows::Claim;
 use super::rows::authors::{IndexWriter, author_id, has_text};
+use super::rows::global::Import;
 use super::rows::members::Member;
 use super::rows::new_rows::NewRows;
 use super::tables::records::{self, global_excess};
@@ -19,7 +20,7 @@ use crate::errors::ErrorCode;
 use crate::store::rows::Source;
 use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, Key, MessageEvent, Outcome, Publish, Thread};
 use crate::wire::entry::Digest;
-use crate::wire::global::{Entry, EntryId, Provenance};
+use crate::wire::global::Entry;
 use crate::wire::rooms::{KIND_HANDSHAKE, Membership, RoomKind, ShardEvent};
 
 /// The bytes that are charged for the rows of an entry in a global room.
@@ -32,16 +33,6 @@ pub(super) struct Stored<'a> {
     pub(super) import: Option<&'a Import>,
     /// The author's current row. Without it, the row is looked up.
     pub(super) author: Option<&'a Member>,
-}
-
-/// What an entry brings from another region.
-pub(super) struct Import {
-    pub(super) origin: Provenance,
-    /// `None` for an entry that an import makes this region write.
-    pub(super) target: Option<EntryId>,
-    pub(super) erased: Option<Digest>,
-    /// The origin knows that this message was published without files.
-    pub(super) has_no_files: bool,
 }
 
 impl Chat {

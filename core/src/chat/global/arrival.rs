@@ -9,10 +9,10 @@ use zerocopy::IntoBytes as _;
 
 use super::facts::as_settings;
 use crate::chat::chain;
-use crate::chat::entries::{Import, Stored};
+use crate::chat::entries::Stored;
 use crate::chat::erasure_body::{BODY_MAX, encode_body};
 use crate::chat::ids::{MessageId, RoomId};
-use crate::chat::rows::global::{Trace, latest_key, ranked_key};
+use crate::chat::rows::global::{Import, Trace, latest_key, ranked_key};
 use crate::chat::rows::messages::{ERASED, MENTIONS, Summary};
 use crate::chat::rows::{Claim, MEMBER_BYTES};
 use crate::chat::state::{Chat, NEVER_FULL, SECOND, Turn};

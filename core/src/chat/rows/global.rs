@@ -10,7 +10,6 @@ use super::new_rows::NewRows;
 use super::packed::{Packed as _, packed};
 use super::people::person_key;
 use super::{Tag, key_of};
-use crate::chat::entries::Import;
 use crate::chat::ids::{MessageId, Person, Position, RoomId, Seq};
 use crate::chat::names::{StoredName, is_long_name};
 use crate::chat::state::{Chat, SECOND, Turn};
@@ -87,6 +86,16 @@ pub(crate) enum Rank {
 pub(crate) struct FactVersion {
     pub(crate) rank: u64,
     pub(crate) entry: EntryId,
+}
+
+/// What an entry brings from another region.
+pub(crate) struct Import {
+    pub(crate) origin: Provenance,
+    /// `None` for an entry that an import makes this region write.
+    pub(crate) target: Option<EntryId>,
+    pub(crate) erased: Option<Digest>,
+    /// The origin knows that this message was published without files.
+    pub(crate) has_no_files: bool,
 }
 
 /// What execution needs to know of an entry, since it cannot read history.
