@@ -209,6 +209,8 @@ class Outage(Fact):
     name: str
     began: float
     alerts: list[str]
+    # The processes that the alert must name in its label `instance`. An alert for a whole cluster names none.
+    instances: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -271,6 +273,8 @@ class StreamRestart(Fact):
 @dataclass(frozen=True, kw_only=True)
 class AlertSample(Fact):
     firing: list[str]
+    # The values of the label `instance`, by the name of the firing alert.
+    instances: dict[str, list[str]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from rehearsal import record as facts
-from rehearsal.checks import CHECKS, check
+from rehearsal.checks import CHECKS, alerts, check
 from rehearsal.checks.resources import ALLOWANCES
 from rehearsal.checks.small_run import PATH, TENANT, SmallRun
 from rehearsal.observe.observed import Delivery, Observed, Read
@@ -186,3 +186,22 @@ def test_descriptors_that_a_step_has_left_open_are_reported(run):
     run.sample("b", "descriptors", [50] * 6 + [500] * 18)
     run.add(facts.OperatorStep, name="drain", began=7, time=8)
     assert_fails(run, "resources: descriptors: b: has grown from 50 to 500")
+
+
+@pytest.mark.parametrize(
+    ("seconds", "firing", "passes"),
+    [(10, [], True), (280, [], False), (280, ["TigerChatSearchDown"], False), (280, ["TigerChatUnavailable"], True)],
+)
+def test_a_long_wait_of_a_probe_needs_an_alert_that_explains_it(run, seconds, firing, passes):
+    run.add(facts.Room, room="probe", kind="probe", members=["ada"])
+    probe = run.attempt("probe", room="probe")
+    run.add(facts.AlertSample, firing=firing)
+    run.now += seconds
+    run.commit(probe)
+    assert (run.failures([alerts.long_waits_raise_alerts]) == []) == passes
+
+
+def test_an_alert_must_name_each_node_of_its_outage(run):
+    sample = run.add(facts.AlertSample, firing=["Down", "Full"], instances={"Down": ["a", "c"], "Full": ["b"]})
+    run.add(facts.Outage, name="two", began=sample.time, alerts=["Down"], instances=["a", "b"])
+    assert run.failures() == ["alerts: Prometheus: two (1 s) raised no alert for b; the alerts named ['a', 'c']"]

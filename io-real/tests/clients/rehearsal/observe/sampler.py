@@ -66,8 +66,14 @@ class Sampler(contextlib.AbstractContextManager):
 
     def sample_alerts(self) -> None:
         alerts = self.stage.prometheus.api("alerts")["alerts"]
-        firing = {alert["labels"]["alertname"] for alert in alerts if alert["state"] == "firing"}
-        self.record.add(AlertSample(firing=sorted(firing)))
+        firing = [alert["labels"] for alert in alerts if alert["state"] == "firing"]
+        names = {labels["alertname"] for labels in firing}
+
+        instances: dict[str, list[str]] = {}
+        for labels in firing:
+            if "instance" in labels:
+                instances.setdefault(labels["alertname"], []).append(labels["instance"])
+        self.record.add(AlertSample(firing=sorted(names), instances=instances))
 
     def sample_resources(self) -> None:
         """A process can exit, and a file can be deleted, at any moment. That sample is left out."""

@@ -32,7 +32,8 @@ def lose_disk(stage: Stage, record: Record, random: Random) -> None:
 
         time.sleep(LOST_SECONDS)
         assert site.reports(f"node {name} is down") != "healthy"
-        record.add(Outage(name=f"the lost disk of node {name}", began=began, alerts=["TigerChatNodeDown"]))
+        alerts = ["TigerChatNodeDown"]
+        record.add(Outage(name=f"the lost disk of node {name}", began=began, alerts=alerts, instances=[name]))
     finally:
         site.spawn(name)
 
@@ -61,7 +62,8 @@ def fill_disk(stage: Stage, record: Record, random: Random) -> None:
         wait_until("the disk refuses a write", is_write_refused)
         stage.site.reports(f"the disk of node {disk.node} is full")
         time.sleep(FULL_SECONDS)
-        record.add(Outage(name=f"the full disk of node {disk.node}", began=began, alerts=["TigerChatDiskFull"]))
+        alerts = ["TigerChatDiskFull"]
+        record.add(Outage(name=f"the full disk of node {disk.node}", began=began, alerts=alerts, instances=[disk.node]))
 
     stage.site.ctl("wait", disk.node, TIMEOUT)
     stage.site.heals()

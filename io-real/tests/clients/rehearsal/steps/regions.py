@@ -67,7 +67,8 @@ def lose_region(stage: Stage, record: Record, random: Random) -> None:
     with backup_of(stage):
         time.sleep(ALONE_SECONDS)
 
-    record.add(Outage(name="the lost region's nodes", began=failed, alerts=["TigerChatNodeDown"]))
+    nodes = list(REGIONS[old])
+    record.add(Outage(name="the lost region's nodes", began=failed, alerts=["TigerChatNodeDown"], instances=nodes))
     stage.network.hide(side, False)
     stage.network.cut(False)
     stage.site.resume(REGIONS[old])
