@@ -29,6 +29,8 @@ EDIT = 3
 HANDSHAKE = 7
 # The values of `Attempt.sdk` for which another system has given the acknowledgement.
 REMOTE = ("matrix", "peer")
+# At `Loss.cut`, the step waits for the standby to copy the commits that the nodes report. A report can be a little old.
+CUT_MARGIN_SECONDS = 5
 
 
 def path_of(fact: RoomFact) -> str:
@@ -59,6 +61,15 @@ class Text:
     def seq(self) -> int | None:
         """The position that the text must have, if the record knows it."""
         return self.ack.seq if self.ack and not self.is_lost else None
+
+    def is_exposed_to(self, loss: Loss) -> bool:
+        """Whether the old region may have had the text while the standby lacked it."""
+        if self.attempt.time >= loss.promoted:
+            return False
+        # A text from another system can reach the cluster long after its acknowledgement.
+        if not self.ack or self.attempt.sdk in REMOTE:
+            return True
+        return self.ack.time > loss.cut - CUT_MARGIN_SECONDS
 
     def __str__(self) -> str:
         return f"{self.attempt.marker} by {self.attempt.user} ({self.attempt.sdk}) in {path_of(self.attempt)}"
@@ -121,7 +132,7 @@ class Expected:
     def was_lost_at(self, text: Text, seq: int | None) -> bool:
         """Whether the operator was shown this text, or an unreadable text that it can be, as lost at `seq`."""
         attempt = text.attempt
-        if not any(attempt.time < loss.promoted for loss in self.losses):
+        if not any(text.is_exposed_to(loss) for loss in self.losses):
             return False
 
         entries = [entry for entry in self.lost_at(path_of(attempt), seq) if entry.kind in (MESSAGE, EDIT)]

@@ -89,11 +89,11 @@ class SmallRun:
     def remove(self, user: str) -> None:
         self.add(facts.Membership, user=user, is_member=False, began=self.now, seq=len(self.history))
 
-    def lose_last_entry(self) -> Entry:
+    def lose_last_entry(self, cut: float = 0) -> Entry:
         entry = self.history.pop()
         identity = {"seq": entry.seq, "kind": entry.kind, "author": entry.author, "marker": entry.marker}
         self.add(facts.LostEntry, shard=1, op=1, **identity)
-        self.add(facts.Loss, cut=0, promoted=self.now)
+        self.add(facts.Loss, cut=cut, promoted=self.now)
         return entry
 
     def sample(self, name: str, resource: Any, values: list[int], since: int = 2) -> None:

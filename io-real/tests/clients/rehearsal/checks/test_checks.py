@@ -135,6 +135,22 @@ def test_a_loss_excuses_only_its_listed_entries(run):
     assert_fails(run, "delivery: history: unlisted .* is missing")
 
 
+def test_a_loss_does_not_excuse_a_text_that_the_standby_had(run):
+    run.send("old")
+    run.now += 600
+    run.lose_last_entry(cut=run.now)
+    assert_fails(run, "delivery: history: old .* is missing")
+
+
+def test_a_loss_excuses_an_old_attempt_that_was_acknowledged_after_the_cut(run):
+    attempt = run.attempt("slow")
+    run.now += 600
+    cut = run.now
+    run.commit(attempt)
+    run.lose_last_entry(cut=cut)
+    assert run.failures() == []
+
+
 def test_a_subscriber_must_learn_of_a_loss(run):
     run.show(run.send("lost"))
     run.lose_last_entry()
