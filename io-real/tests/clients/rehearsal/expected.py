@@ -51,7 +51,12 @@ class Text:
     # "A write that was in flight when a shard lost its quorum can appear twice" (docs/clients/global-rooms.md).
     may_repeat: bool = False
     may_be_erased: bool = False
-    must_be_gone: bool = False
+    # The time of the first acknowledged erasure or deletion that covers the text.
+    erased_at: float | None = None
+
+    @property
+    def must_be_gone(self) -> bool:
+        return self.erased_at is not None
 
     @property
     def must_exist(self) -> bool:
@@ -114,17 +119,18 @@ class Expected:
     def apply_erasures(self, record: Record) -> None:
         requested = {erasure.marker for erasure in record.all(ErasureAttempt)}
         # The homeserver may have lost a redaction before the bridge could read it.
-        acknowledged = {it.marker for it in record.all(Erasure) if it.event not in self.lost_by_homeserver}
-        deleted = {(deletion.tenant, deletion.user) for deletion in record.all(Deletion, erases=True)}
+        acknowledged = {it.marker: it.time for it in record.all(Erasure) if it.event not in self.lost_by_homeserver}
+        deleted = {(it.tenant, it.user): it.time for it in record.all(Deletion, erases=True)}
 
         for text in self.texts.values():
             message = text.attempt.edits or text.attempt.marker
-            is_deleted = (text.attempt.tenant, text.attempt.user) in deleted
-            text.may_be_erased = is_deleted or message in requested or message in acknowledged
+            deleted_at = deleted.get((text.attempt.tenant, text.attempt.user))
+            text.may_be_erased = deleted_at is not None or message in requested or message in acknowledged
 
             # Each of two copies needs its own erasure.
-            is_erased = is_deleted or (message in acknowledged and not self.texts[message].may_repeat)
-            text.must_be_gone = is_erased and not text.is_refused
+            erased_at = None if self.texts[message].may_repeat else acknowledged.get(message)
+            if not text.is_refused:
+                text.erased_at = min((it for it in (deleted_at, erased_at) if it is not None), default=None)
 
     def lost_at(self, path: str, seq: int | None) -> list[LostEntry]:
         return [entry for entry in self.lost_entries[path] if entry.seq == seq]

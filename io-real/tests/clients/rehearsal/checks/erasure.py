@@ -4,12 +4,16 @@ import typing
 from collections.abc import Iterator
 
 from rehearsal.checks.findings import Finding, require
-from rehearsal.expected import Expected
+from rehearsal.expected import REMOTE, Expected
 from rehearsal.observe.observed import Observed, StoreKind
-from rehearsal.record import Record
+from rehearsal.record import Record, Shown
 
 # A scan of a running store can miss a text that moves meanwhile.
 FOUND_SHARE_MIN = 0.9
+# For so long after its erasure, a text may still arrive. It can wait for 80 s in the socket of a sleeping device.
+GRACE_SECONDS = 120
+# An erasure in Matrix or at the peer first has to cross, behind any backlog of the bridge or the relay.
+REMOTE_GRACE_SECONDS = 300
 
 
 def erased_text_is_not_served(record: Record, observed: Observed) -> Iterator[Finding]:
@@ -28,6 +32,43 @@ def erased_text_is_not_served(record: Record, observed: Observed) -> Iterator[Fi
     for place, markers in places.items():
         for marker in sorted(gone & markers):
             yield Finding(place, f"the erased {describe(marker, expected)} is served")
+
+
+def erased_text_is_not_shown_later(record: Record, observed: Observed) -> Iterator[Finding]:
+    """A Matrix user's read has no `seq`. It is served by the homeserver, which the rules for Matrix judge."""
+    expected = Expected(record)
+    for shown in record.all(Shown):
+        if shown.seq is not None and is_overdue(shown.marker, shown.time, expected):
+            yield Finding("subscriptions", f"{shown.user} got {describe_late(shown.marker, shown.time, expected)}")
+
+
+def erased_text_is_not_posted_later(record: Record, observed: Observed) -> Iterator[Finding]:
+    expected = Expected(record)
+    for deliveries in observed.webhooks.values():
+        for delivery in deliveries:
+            marker = delivery.entry.marker
+            if is_overdue(marker, delivery.time, expected):
+                yield Finding("webhooks", f"the receiver got {describe_late(marker, delivery.time, expected)}")
+
+
+def is_overdue(marker: str | None, time: float, expected: Expected) -> bool:
+    """Whether the text or file was erased so long before `time` that it may no longer arrive."""
+    text = expected.text_of(marker)
+    if not text or text.erased_at is None:
+        return False
+
+    grace = REMOTE_GRACE_SECONDS if text.attempt.sdk in REMOTE else GRACE_SECONDS
+    due = text.erased_at + grace
+    for loss in expected.losses:
+        # The promotion may have lost the erasure, which the rejoin then repeats (docs/operating/lost-changes.md).
+        if loss.cut < due:
+            due = max(due, loss.time + grace)
+    return time > due
+
+
+def describe_late(marker: str, time: float, expected: Expected) -> str:
+    seconds = time - expected.text_of(marker).erased_at
+    return f"the erased {describe(marker, expected)} {seconds:.0f} s after its erasure"
 
 
 def erased_text_is_not_stored(record: Record, observed: Observed) -> Iterator[Finding]:
@@ -66,4 +107,10 @@ def scans_find_live_text(record: Record, observed: Observed) -> Iterator[Finding
             yield Finding(store.name, f"the scan could not decrypt {store.undecrypted_sectors} sectors")
 
 
-RULES = (erased_text_is_not_served, erased_text_is_not_stored, scans_find_live_text)
+RULES = (
+    erased_text_is_not_served,
+    erased_text_is_not_shown_later,
+    erased_text_is_not_posted_later,
+    erased_text_is_not_stored,
+    scans_find_live_text,
+)

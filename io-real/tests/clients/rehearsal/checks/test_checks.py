@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from rehearsal import record as facts
-from rehearsal.checks import CHECKS, alerts, check
+from rehearsal.checks import CHECKS, alerts, check, erasure
 from rehearsal.checks.resources import ALLOWANCES
 from rehearsal.checks.small_run import PATH, TENANT, SmallRun
 from rehearsal.observe.observed import Delivery, Observed, Read
@@ -171,6 +171,60 @@ def test_a_lost_removal_is_excused_only_until_the_rejoin(run):
 def test_an_erasure_covers_the_edits_and_files_of_its_message(run, place):
     run.add(facts.Erasure, marker="kept")
     assert_fails(run, f"erasure: {place}: the erased (text edit|file of kept) ")
+
+
+def show_again(run: SmallRun, marker: str, seconds: float) -> None:
+    run.now += seconds
+    run.add(facts.Shown, user="ada", seq=5, marker=marker)
+
+
+@pytest.mark.parametrize("marker", ["erased", "erased-file"])
+def test_erased_text_may_be_shown_only_within_the_grace_time(run, marker):
+    show_again(run, marker, 80)
+    assert run.failures() == []
+
+    show_again(run, marker, 600)
+    assert_fails(run, "erasure: subscriptions: ada got the erased (text|file of) erased ")
+
+
+def test_a_deleted_users_text_may_not_be_shown_later(run):
+    run.add(facts.Deletion, tenant=TENANT, user="ada", erases=True, began=run.now)
+    show_again(run, "edit", 600)
+    assert_fails(run, "erasure: subscriptions: ada got the erased text edit ")
+
+
+def test_a_lost_erasure_is_excused_only_until_the_rejoin(run):
+    show_again(run, "erased", 600)
+    run.add(facts.Loss, cut=0, promoted=run.now - 500)
+    assert run.failures() == []
+
+    show_again(run, "erased", 600)
+    assert_fails(run, "erasure: subscriptions: ada got the erased text erased ")
+
+
+def test_a_loss_does_not_excuse_an_old_erasure(run):
+    show_again(run, "erased", 600)
+    run.add(facts.Loss, cut=run.now - 20, promoted=run.now - 10)
+    assert_fails(run, "erasure: subscriptions: ada got the erased text erased ")
+
+
+def test_an_erasure_in_matrix_has_time_to_cross(run):
+    run.send("remote", sdk="matrix")
+    run.erase("remote")
+    show_again(run, "remote", 240)
+    assert run.failures([erasure.erased_text_is_not_shown_later]) == []
+
+
+def test_a_webhook_may_have_erased_text_only_within_the_grace_time(run):
+    deliveries = run.observe().webhooks[PATH]
+    first = deliveries[4]
+    entry = replace(first.entry, marker="erased", is_erased=False)
+
+    deliveries.append(Delivery(first.id, entry, run.now))
+    assert run.failures() == []
+
+    deliveries.append(Delivery(first.id, entry, run.now + 600))
+    assert_fails(run, "erasure: webhooks: the receiver got the erased text erased ")
 
 
 def test_a_deletion_covers_the_texts_and_rights_of_its_user(run):

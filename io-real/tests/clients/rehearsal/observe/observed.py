@@ -54,6 +54,8 @@ class Delivery:
 
     id: str
     entry: Entry
+    # The time of its arrival.
+    time: float = 0
 
 
 @dataclass(frozen=True)

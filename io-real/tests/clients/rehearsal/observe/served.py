@@ -48,7 +48,8 @@ def read_webhooks(stage: Stage) -> dict[str, list[Delivery]]:
     for webhook_id, request in list(stage.receiver.accepted):
         data = request["data"]
         if "event" in data:
-            deliveries[f"{data['tenant']}/{data['room']}"].append(Delivery(webhook_id, Entry.of(data["event"])))
+            delivery = Delivery(webhook_id, Entry.of(data["event"]), request["arrived"])
+            deliveries[f"{data['tenant']}/{data['room']}"].append(delivery)
     return dict(deliveries)
 
 

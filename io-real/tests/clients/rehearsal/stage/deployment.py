@@ -3,6 +3,7 @@
 import contextlib
 import functools
 import os
+import time
 import tomllib
 from pathlib import Path
 
@@ -39,6 +40,12 @@ WEBHOOK_EVENTS = [
     "room.changed",
     "room.deleted",
 ]
+
+
+def accept_webhook(request: dict) -> tuple[int, dict]:
+    """The receiver's status and headers. The receiver keeps the request, with the time that is added here."""
+    request["arrived"] = time.time()
+    return 204, {}
 
 
 class Stage(contextlib.ExitStack):
@@ -79,6 +86,7 @@ class Stage(contextlib.ExitStack):
         self.push(self.store)
         self.bucket = self.store.bucket()
         self.receiver = self.enter_context(Receiver(host=HUB))
+        self.receiver.answer = accept_webhook
 
         self.start_clusters()
         self.init_services()
