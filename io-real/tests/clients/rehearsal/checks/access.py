@@ -7,13 +7,15 @@ from collections.abc import Iterator
 from rehearsal.checks.findings import Finding, require
 from rehearsal.expected import Expected, Text, path_of
 from rehearsal.observe.observed import Observed
-from rehearsal.record import Deletion, ForbiddenRead, Loss, Membership, OperatorStep, Record, Room, Shown
+from rehearsal.record import Attempt, Deletion, ForbiddenRead, Loss, Membership, OperatorStep, Record, Room, Shown
 
 # The kinds of rooms whose texts may be in a store. The other stores serve all rooms.
 ROOM_KINDS_BY_STORE = {"peer": ("global",), "bridge": (), "logs": ()}
 # The time in which a working bridge must kick a removed Matrix user, and the steps during which it cannot work.
 KICK_SECONDS = 10
 STEPS_WITHOUT_BRIDGE = ("upgrade", "lost-region", "older-bridge", "older-homeserver")
+# Only the revocation of its tokens keeps a deleted user from an open room, and an edge that lags learns of it later.
+REVOCATION_SECONDS = 30
 
 Change = Membership | Deletion
 
@@ -52,6 +54,8 @@ class Rights:
             return not text or text.attempt.time < max(loss.time, change.time)
         if isinstance(change, Membership) and change.seq and shown.seq:
             return shown.seq <= change.seq
+        if isinstance(change, Deletion) and room.is_open:
+            return not text or text.attempt.time < change.time + REVOCATION_SECONDS
         return not text or text.attempt.time < change.time
 
     def precedes_kick(self, room: Room, shown: Shown, text: Text | None) -> bool:
@@ -102,6 +106,21 @@ def users_received_only_their_rooms(record: Record, observed: Observed) -> Itera
             yield Finding("subscriptions", f"{shown.user} got entry {entry} of {path} without the right to it")
 
 
+def a_deletion_was_put_to_the_test(record: Record, observed: Observed) -> Iterator[Finding]:
+    """Without such a text, `users_received_only_their_rooms` cannot fail for a deleted user."""
+    rooms = Expected(record).rooms
+    rights = Rights(record)
+    last_sent = {path_of(attempt): attempt.time for attempt in record.all(Attempt)}
+
+    def is_followed_by_text(shown: Shown) -> bool:
+        room = rooms[path_of(shown)]
+        change = rights.last_change(room, shown.user, last_sent.get(path_of(shown), 0))
+        return not room.is_open and isinstance(change, Deletion) and change.time < last_sent[path_of(shown)]
+
+    is_tested = any(map(is_followed_by_text, record.all(Shown)))
+    yield from require(is_tested, "subscriptions", "text in a private room after the deletion of a subscriber")
+
+
 def forbidden_reads_were_refused(record: Record, observed: Observed) -> Iterator[Finding]:
     rooms = Expected(record).rooms
     rights = Rights(record)
@@ -141,6 +160,7 @@ def stores_have_only_their_rooms(record: Record, observed: Observed) -> Iterator
 
 RULES = (
     users_received_only_their_rooms,
+    a_deletion_was_put_to_the_test,
     forbidden_reads_were_refused,
     only_members_can_read_at_the_end,
     stores_have_only_their_rooms,

@@ -38,6 +38,7 @@ class SmallRun:
         self.erase("erased")
         self.show(self.send("edit", edits="kept"))
 
+        self.delete_guest()
         self.remove("bob")
         self.add(facts.ForbiddenRead, user="bob", method="history", error="not_member", began=self.now)
         self.add(facts.AlertSample, firing=["Down"])
@@ -88,6 +89,13 @@ class SmallRun:
 
     def remove(self, user: str) -> None:
         self.add(facts.Membership, user=user, is_member=False, began=self.now, seq=len(self.history))
+
+    def delete_guest(self) -> None:
+        self.add(facts.Room, room="lounge", kind="private", members=["ada", "guest"])
+        welcome = self.send("welcome", room="lounge")
+        self.add(facts.Shown, room="lounge", user="guest", seq=welcome.seq, marker=welcome.marker)
+        self.add(facts.Deletion, tenant=TENANT, user="guest", erases=False, began=self.now)
+        self.send("farewell", room="lounge")
 
     def lose_last_entry(self, cut: float = 0) -> Entry:
         entry = self.history.pop()

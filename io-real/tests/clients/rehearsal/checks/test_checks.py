@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from rehearsal import record as facts
-from rehearsal.checks import CHECKS, alerts, check, erasure
+from rehearsal.checks import CHECKS, access, alerts, check, erasure
 from rehearsal.checks.resources import ALLOWANCES
 from rehearsal.checks.small_run import PATH, TENANT, SmallRun
 from rehearsal.observe.observed import Delivery, Observed, Read
@@ -232,6 +232,30 @@ def test_a_deletion_covers_the_texts_and_rights_of_its_user(run):
     run.show(run.send("later", user="cy"))
     assert_fails(run, "erasure: history: the erased text js-direct")
     assert_fails(run, "access: subscriptions: ada got entry 7")
+
+
+def test_a_deleted_member_may_not_get_the_next_text(run):
+    run.add(facts.Shown, room="lounge", user="guest", seq=2, marker="farewell")
+    assert run.failures() == [f"access: subscriptions: guest got entry 2 of {TENANT}/lounge without the right to it"]
+
+
+def test_a_deletion_without_a_later_text_proves_nothing(run):
+    run.record = facts.Record()
+    run.add(facts.Room, kind="private", members=["ada", "bob"])
+    run.show(run.send("last"), "bob")
+    run.add(facts.Deletion, tenant=TENANT, user="bob", erases=False, began=run.now)
+
+    (failure,) = run.failures([access.a_deletion_was_put_to_the_test])
+    assert "nothing to judge" in failure
+
+
+@pytest.mark.parametrize(("seconds", "passes"), [(0, True), (60, False)])
+def test_a_deleted_user_may_read_an_open_room_only_until_the_revocation_is_due(run, seconds, passes):
+    run.add(facts.Room, room="hall", kind="large", members=[], is_open=True)
+    run.now += seconds
+    entry = run.send("public", room="hall")
+    run.add(facts.Shown, room="hall", user="guest", seq=entry.seq, marker=entry.marker)
+    assert (run.failures() == []) == passes
 
 
 def test_no_store_may_have_the_text_of_an_encrypted_room(run):

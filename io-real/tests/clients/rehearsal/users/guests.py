@@ -10,23 +10,27 @@ from rehearsal.users.activities import Activities
 from rehearsal.users.chat import send_file
 from rehearsal.users.commuters import chat_for_a_while
 from rehearsal.users.forbidden import try_reads, try_subscription
-from rehearsal.users.rooms import GLOBAL, GUEST_PREFIX, RESIDENTS, STAFF, TEAM, Rooms
+from rehearsal.users.rooms import GLOBAL, GUEST_PREFIX, LOUNGE, RESIDENTS, STAFF, TEAM, Rooms
 from rehearsal.users.user import User, position_of
 
 SDKS = list(RESIDENTS.values())
 # One in this many guests leaves their messages behind.
 KEEPS_MESSAGES_EVERY = 4
+# The time for which a deleted guest's application could still receive the host's message.
+LINGER_SECONDS = 3
 
 
 class Guests:
     """The guests of a tenant, one at a time."""
 
-    def __init__(self, activities: Activities, rooms: Rooms) -> None:
+    def __init__(self, activities: Activities, rooms: Rooms, host: User) -> None:
         self.activities = activities
         self.stage = activities.stage
         self.rooms = rooms
         self.tenant = rooms.tenant
+        self.host = host
         self.users: list[User] = []
+        rooms.create(LOUNGE, "private", [host.name])
 
     def visit(self, random: Random) -> None:
         number = len(self.users) + 1
@@ -47,16 +51,23 @@ class Guests:
             try_reads(user, TEAM)
 
             self.delete(user, erases=number % KEEPS_MESSAGES_EVERY != 0)
+            self.write_after_deletion()
         finally:
             user.kill()
 
     def sign_up(self, user: User) -> None:
         self.stage.call(self.tenant, "user_set", user=user.name, name="A guest")
-        for room in self.rooms.shared:
+        for room in [LOUNGE, *self.rooms.shared]:
             self.set_membership(user, room, is_member=True)
 
         user.rooms = list(self.rooms.shared)
         user.launch()
+        user.subscribe(LOUNGE)
+
+    def write_after_deletion(self) -> None:
+        """The guest's application still runs, so it is the server that has to withhold this message."""
+        self.host.wait_for(self.host.publish(LOUNGE))
+        self.activities.pause(LINGER_SECONDS)
 
     def remove(self, user: User, room: str) -> None:
         """The subscription and the timeline stay open, so it is the server that has to end them."""

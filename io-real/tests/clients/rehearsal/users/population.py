@@ -57,7 +57,7 @@ class Users:
         repeat(f"the probes of {tenant}", PROBE_SECONDS, lambda _: probes.send())
         repeat(f"the blocks of {tenant}", QUARREL_SECONDS, partial(quarrel, rooms, residents))
 
-        guests = Guests(self.activities, rooms)
+        guests = Guests(self.activities, rooms, host=residents[0])
         self.guests.append(guests)
         repeat(f"the guests of {tenant}", VISIT_SECONDS, guests.visit)
 

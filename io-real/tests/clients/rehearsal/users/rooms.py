@@ -13,6 +13,8 @@ GUEST_PREFIX = "guest-"
 TEAM = "team"
 # No guest is ever a member.
 STAFF = "staff"
+# A guest is a member until its deletion.
+LOUNGE = "lounge"
 HALL = "hall"
 GLOBAL = "global:world"
 LINKED = "linked"
