@@ -147,6 +147,21 @@ def only_members_can_read_at_the_end(record: Record, observed: Observed) -> Iter
             yield Finding(read.method, f"{read.user} can read {read.path}, and is not a member")
 
 
+def searches_find_only_readable_rooms(record: Record, observed: Observed) -> Iterator[Finding]:
+    expected = Expected(record)
+    rights = Rights(record)
+    yield from require(observed.hits, "search", "hit of a search in all rooms")
+
+    for hit in observed.hits:
+        text = expected.text_of(hit.marker)
+        # The record lacks the room that fills a disk, whose messages have no markers.
+        room = expected.rooms.get(hit.path)
+        if text and path_of(text.attempt) != hit.path:
+            yield Finding("search", f"{hit.user} has found {text} as a message of {hit.path}")
+        elif room and not room.is_open and not grants(room, hit.user, rights.last_change(room, hit.user, math.inf)):
+            yield Finding("search", f"{hit.user} has found a message of {hit.path}, and is not a member")
+
+
 def stores_have_only_their_rooms(record: Record, observed: Observed) -> Iterator[Finding]:
     expected = Expected(record)
     for store in observed.stores:
@@ -163,5 +178,6 @@ RULES = (
     a_deletion_was_put_to_the_test,
     forbidden_reads_were_refused,
     only_members_can_read_at_the_end,
+    searches_find_only_readable_rooms,
     stores_have_only_their_rooms,
 )

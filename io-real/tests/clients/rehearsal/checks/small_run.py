@@ -9,7 +9,7 @@ from rehearsal.checks import CHECKS, Rule, access, alerts, copies, erasure, hist
 from rehearsal.checks.history import ROOM_KINDS, SDKS
 from rehearsal.checks.resources import ALLOWANCES
 from rehearsal.expected import EDIT, MESSAGE
-from rehearsal.observe.observed import Delivery, Entry, Observed, Read, Store
+from rehearsal.observe.observed import Delivery, Entry, Hit, Observed, Read, Store
 from rehearsal.users.views import View, ViewMessage
 
 TENANT = "acme"
@@ -124,6 +124,7 @@ class SmallRun:
         observed.downloads = {"kept-file": "digest", "erased-file": "attachment_unknown"}
         for method in ("history", "search"):
             observed.reads += [Read(PATH, "ada", method, True), Read(PATH, "bob", method, False)]
+        observed.hits = [Hit(PATH, "ada", "edit"), Hit(f"{TENANT}/bulk", "bob", None)]
 
         served = observed.served()
         shared = [entry.marker for entry in observed.history[f"{TENANT}/global"]]

@@ -9,7 +9,7 @@ from rehearsal import record as facts
 from rehearsal.checks import CHECKS, access, alerts, check, erasure
 from rehearsal.checks.resources import ALLOWANCES
 from rehearsal.checks.small_run import PATH, TENANT, SmallRun
-from rehearsal.observe.observed import Delivery, Observed, Read
+from rehearsal.observe.observed import Delivery, Hit, Observed, Read
 
 
 @pytest.fixture
@@ -86,6 +86,9 @@ AT_THE_END = {
         replace(run.observed.stores[0], name="b", undecrypted_sectors=1)
     ),
     "access: search: bob can read": lambda run: run.observed.reads.append(Read(PATH, "bob", "search", True)),
+    "access: search: bob has found a message": lambda run: run.observed.hits.append(Hit(PATH, "bob", "edit")),
+    "access: search: ada has found edit": lambda run: run.observed.hits.append(Hit("other/private", "ada", "edit")),
+    "access: search: nothing to judge": lambda run: run.observed.hits.clear(),
     "access: peer: kept": lambda run: run.stored("peer").update(kept="a file"),
     "access: logs: kept": lambda run: run.stored("logs").update(kept="a file"),
     "alerts: Prometheus: an alert is still": lambda run: run.observed.alerts.append("firing: Down"),

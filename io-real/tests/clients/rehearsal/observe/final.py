@@ -39,6 +39,7 @@ def observe(stage: Stage, record: Record, users: Users) -> Observed:
         "search": observer.read_search,
         "the files": observer.read_files,
         "the users' rights": observer.try_reads,
+        "the users' searches": observer.search_as_users,
         "the stores": observer.scan_stores,
         "the peer": observer.read_peer,
         "Matrix": observer.read_matrix,
@@ -118,13 +119,21 @@ class Observer:
             if not message.is_encrypted:
                 self.observed.downloads[marker] = served.download(self.stage, file, seqs.get(file.message, message.seq))
 
+    def authors_of(self, tenant: str) -> list[str]:
+        attempts = [text.attempt for text in self.expected.texts.values() if text.attempt.sdk not in REMOTE]
+        return sorted({attempt.user for attempt in attempts if attempt.tenant == tenant})
+
     def try_reads(self) -> None:
         """Each user who has written anything tries each room of their tenant that is not open."""
-        attempts = [text.attempt for text in self.expected.texts.values() if text.attempt.sdk not in REMOTE]
         for room in self.expected.rooms.values():
             if not room.is_open:
-                for user in sorted({attempt.user for attempt in attempts if attempt.tenant == room.tenant}):
+                for user in self.authors_of(room.tenant):
                     self.observed.reads += served.try_reads(self.stage, room, user)
+
+    def search_as_users(self) -> None:
+        for tenant in self.stage.tenants:
+            for user in self.authors_of(tenant):
+                self.observed.hits += served.search_everywhere(self.stage, tenant, user)
 
     def scan_stores(self) -> None:
         # No purge will remove what history still serves.

@@ -69,6 +69,15 @@ class Read:
 
 
 @dataclass(frozen=True)
+class Hit:
+    """A hit of a user's search that names no rooms."""
+
+    path: str
+    user: str
+    marker: str | None
+
+
+@dataclass(frozen=True)
 class Store:
     """The markers in the files or objects of a part of the deployment."""
 
@@ -110,6 +119,7 @@ class Observed:
     # The digest of each file by its marker, or the reason why it could not be downloaded.
     downloads: dict[str, str] = field(default_factory=dict)
     reads: list[Read] = field(default_factory=list)
+    hits: list[Hit] = field(default_factory=list)
     stores: list[Store] = field(default_factory=list)
     devices: list[DeviceStore] = field(default_factory=list)
     # The peer cluster's history of each global room.

@@ -9,7 +9,7 @@ import urllib.request
 from collections import defaultdict
 
 from rehearsal.expected import path_of
-from rehearsal.observe.observed import Delivery, Entry, Message, Read
+from rehearsal.observe.observed import Delivery, Entry, Hit, Message, Read
 from rehearsal.record import File, Room, marker_in
 from rehearsal.stage import Stage
 from rehearsal.stage.backend import RETRY_SECONDS, Backend
@@ -82,6 +82,12 @@ def search_room(stage: Stage, room: Room) -> list[Message]:
         page = search_page(stage, room.tenant, None, rooms=[room.room], limit=100, cursor=page["cursor"])
         hits += [Message(int(hit["seq"]), marker_in(hit["body"])) for hit in page["hits"]]
     return sorted((hit for hit in hits if hit.marker), key=lambda hit: hit.seq)
+
+
+def search_everywhere(stage: Stage, tenant: str, user: str) -> list[Hit]:
+    """The newest messages that the user finds. A search without a query needs a filter, and this one passes all."""
+    page = search_page(stage, tenant, user, since_time=1, limit=100)
+    return [Hit(f"{tenant}/{hit['room']}", user, marker_in(hit.get("body"))) for hit in page["hits"]]
 
 
 def try_reads(stage: Stage, room: Room, user: str) -> list[Read]:
