@@ -153,6 +153,10 @@ class Expected:
         """The markers of the texts and files that no store may have."""
         return {marker for marker in [*self.texts, *self.files] if self.text_of(marker).must_be_gone}
 
+    def erased_encrypted_files(self) -> list[File]:
+        markers = self.gone() & self.encrypted()
+        return [file for file in self.files.values() if file.marker in markers]
+
     def encrypted(self) -> set[str]:
         """The markers of the texts and files that only devices may see."""
         return {marker for marker in [*self.texts, *self.files] if self.text_of(marker).is_encrypted}

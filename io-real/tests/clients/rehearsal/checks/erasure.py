@@ -79,6 +79,19 @@ def erased_text_is_not_stored(record: Record, observed: Observed) -> Iterator[Fi
             yield Finding(store.name, f"the erased {describe(marker, expected)} is in {store.markers[marker]}")
 
 
+def erased_encrypted_files_are_removed(record: Record, observed: Observed) -> Iterator[Finding]:
+    """No scan can read the marker of an encrypted file, so its object is recognized by its name."""
+    expected = Expected(record)
+    names = set(observed.objects)
+    yield from require(
+        any(file.id in names for file in expected.files.values()), "the bucket", "object of a known file"
+    )
+
+    for file in expected.erased_encrypted_files():
+        if file.id in names:
+            yield Finding("the bucket", f"the erased {describe(file.marker, expected)} is the object {file.id}")
+
+
 def describe(marker: str, expected: Expected) -> str:
     return f"{'file of' if marker in expected.files else 'text'} {expected.text_of(marker)}"
 
@@ -112,5 +125,6 @@ RULES = (
     erased_text_is_not_shown_later,
     erased_text_is_not_posted_later,
     erased_text_is_not_stored,
+    erased_encrypted_files_are_removed,
     scans_find_live_text,
 )

@@ -122,6 +122,7 @@ class SmallRun:
                 self.add(facts.Streamed, room=room, seq=entry.seq, chain=entry.chain)
 
         observed.downloads = {"kept-file": "digest", "erased-file": "attachment_unknown"}
+        observed.objects = ["kept"]
         for method in ("history", "search"):
             observed.reads += [Read(PATH, "ada", method, True), Read(PATH, "bob", method, False)]
         observed.hits = [Hit(PATH, "ada", "edit"), Hit(f"{TENANT}/bulk", "bob", None)]

@@ -261,6 +261,17 @@ def test_a_deleted_user_may_read_an_open_room_only_until_the_revocation_is_due(r
     assert (run.failures() == []) == passes
 
 
+def test_the_object_of_an_erased_encrypted_file_must_be_gone(run):
+    run.add(facts.Room, room="encrypted", kind="encrypted", members=["ada"])
+    run.add(facts.File, room="encrypted", marker="secret-file", message="secret", user="ada", id="7", sha256="digest")
+    run.attempt("secret", room="encrypted")
+    run.observe().objects.append("7")
+    assert run.failures() == []
+
+    run.add(facts.Erasure, room="encrypted", marker="secret")
+    assert_fails(run, "erasure: the bucket: the erased file of secret .* is the object 7")
+
+
 def test_no_store_may_have_the_text_of_an_encrypted_room(run):
     run.add(facts.Room, room="encrypted", kind="encrypted", members=["ada"])
     run.attempt("secret", room="encrypted")

@@ -14,7 +14,7 @@ from rehearsal.expected import HANDSHAKE, REMOTE, Expected, path_of, streamed_co
 from rehearsal.expected_in_matrix import ExpectedInMatrix
 from rehearsal.observe import crossings, served
 from rehearsal.observe.observed import Delivery, DeviceStore, Observed, Store, StoreKind
-from rehearsal.observe.stored import BucketScanner, files_in, markers_below, scan_files, scan_index
+from rehearsal.observe.stored import BucketScanner, files_in, markers_below, object_names, scan_files, scan_index
 from rehearsal.record import Link, Problem, Record, Room, Streamed
 from rehearsal.stage import Stage
 from rehearsal.users import Users
@@ -41,6 +41,7 @@ def observe(stage: Stage, record: Record, users: Users) -> Observed:
         "the users' rights": observer.try_reads,
         "the users' searches": observer.search_as_users,
         "the stores": observer.scan_stores,
+        "the objects": observer.list_objects,
         "the peer": observer.read_peer,
         "Matrix": observer.read_matrix,
         "the devices": observer.scan_devices,
@@ -160,6 +161,10 @@ class Observer:
 
         kind: StoreKind = "peer" if name == "peer" else "node"
         return scan_files(f"node {name}", kind, files_in(folder), folder.parent / "master.key")
+
+    def list_objects(self) -> None:
+        due = {file.id for file in self.expected.erased_encrypted_files()}
+        self.observed.objects = self.caught_up(partial(object_names, self.stage.bucket), due.isdisjoint)
 
     def read_peer(self) -> None:
         for room in self.record.all(Room, kind="global"):

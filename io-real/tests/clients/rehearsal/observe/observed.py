@@ -121,6 +121,8 @@ class Observed:
     reads: list[Read] = field(default_factory=list)
     hits: list[Hit] = field(default_factory=list)
     stores: list[Store] = field(default_factory=list)
+    # The last part of the name of each object in the bucket, which for a file is its id.
+    objects: list[str] = field(default_factory=list)
     devices: list[DeviceStore] = field(default_factory=list)
     # The peer cluster's history of each global room.
     peer: dict[str, list[Entry]] = field(default_factory=dict)

@@ -84,6 +84,10 @@ def object_paths(bucket: Bucket) -> list[str]:
             return [f"{name}/{key}" for key in keys if key.startswith(f"{prefix}/")]
 
 
+def object_names(bucket: Bucket) -> list[str]:
+    return [path.rpartition("/")[2] for path in object_paths(bucket)]
+
+
 class BucketScanner:
     """It reads each object once, because an attachment's bytes never change."""
 
