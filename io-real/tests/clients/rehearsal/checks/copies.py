@@ -30,9 +30,19 @@ def views_show_history(record: Record, observed: Observed) -> Iterator[Finding]:
             yield Finding("views", f"the inbox has {subject} at {view.inbox_head} in place of {head}")
 
 
+def rooms_to_compare(observed: Observed, copy: dict[str, list[Entry]]) -> list[str]:
+    """The rooms of history, and any other room in which the copy has a text.
+
+    History is read only for the rooms of the record. The others, such as the room that fills a disk, have no markers.
+    """
+    with_text = {path for path, entries in copy.items() if any(entry.marker for entry in entries)}
+    return sorted(observed.history.keys() | with_text)
+
+
 def the_stream_has_history(record: Record, observed: Observed) -> Iterator[Finding]:
     copies = streamed_copies(record)
-    for path, entries in observed.history.items():
+    for path in rooms_to_compare(observed, observed.changes):
+        entries = observed.history.get(path, [])
         yield from compare(STREAM, f"{path} from the start", entries, observed.changes.get(path, []))
 
         *dropped, kept = copies[path]
@@ -55,9 +65,11 @@ def only_a_loss_ends_a_cursor(record: Record, observed: Observed) -> Iterator[Fi
 def webhooks_deliver_history(record: Record, observed: Observed) -> Iterator[Finding]:
     """The receiver drops a repeated `webhook-id`, as the manual says."""
     expected = Expected(record)
+    received = {path: [it.entry for it in deliveries] for path, deliveries in observed.webhooks.items()}
     ids: set[str] = set()
 
-    for path, entries in observed.history.items():
+    for path in rooms_to_compare(observed, received):
+        entries = observed.history.get(path, [])
         delivered: list[int] = []
         for delivery in observed.webhooks.get(path, []):
             seq = delivery.entry.seq

@@ -78,6 +78,10 @@ AT_THE_END = {
     "delivery: webhooks: .* expected 1, found 6": lambda run: run.observed.webhooks[PATH].reverse(),
     "delivery: webhooks: .* found 1": lambda run: run.observed.webhooks[PATH].append(Delivery("new", run.history[0])),
     "delivery: webhooks: history .* lacks": lambda run: run.alter("kept", chain="other"),
+    "delivery: the change stream: other/room": lambda run: run.observed.changes.update({"other/room": run.history}),
+    "delivery: webhooks: history of other/room lacks": lambda run: run.observed.webhooks.update(
+        {"other/room": run.observed.webhooks[PATH]}
+    ),
     "delivery: search": lambda run: run.observed.search[PATH].pop(),
     "delivery: files": lambda run: run.observed.downloads.update({"kept-file": "another digest"}),
     "erasure: node: the erased text": lambda run: run.stored("node").update(erased="a file"),
@@ -118,6 +122,13 @@ def test_concurrent_messages_of_two_users_may_have_any_order(run):
 
 def test_a_webhook_may_be_repeated_under_its_id(run):
     run.observe().webhooks[PATH] *= 2
+    assert run.failures() == []
+
+
+def test_a_room_without_markers_may_be_missing_from_the_record(run):
+    entry = replace(run.history[0], marker=None)
+    run.observe().changes[f"{TENANT}/bulk"] = [entry]
+    run.observed.webhooks[f"{TENANT}/bulk"] = [Delivery("bulk", entry)]
     assert run.failures() == []
 
 
