@@ -31,10 +31,13 @@ def backup_of(stage: Stage) -> Iterator[Path]:
 
 @contextlib.contextmanager
 def restored_copy(stage: Stage, backup: Path) -> Iterator[Site]:
-    """A running cluster of one node, with production's store, webhooks, search service and name of the region."""
+    """A running cluster of one node, with production's store, webhooks, search service and name of the region.
+
+    It holds its webhooks only because the old operator's file has `node.refuse_unsafe`.
+    """
     flags = ["--restore", backup, "--old-operator", stage.site.folder / "operator", "--timeouts", TIMEOUTS]
     with tempfile.TemporaryDirectory(prefix="copy-", dir=stage.folder) as folder:
-        with Site(Path(folder), "a", {"edge.webhooks": "hold"}, size=None, flags=flags) as copy:
+        with Site(Path(folder), "a", size=None, flags=flags) as copy:
             copy["a"].log = stage.folder / "copy.log"
             stage.configure_edge(copy["a"])
             yield copy.start()

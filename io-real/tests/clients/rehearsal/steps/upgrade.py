@@ -82,3 +82,14 @@ def add_recommended_settings(cluster: Fragile) -> None:
 
         path.write_text(text)
         reload(node)
+
+    refuse_unsafe_as_operator(cluster)
+
+
+def refuse_unsafe_as_operator(cluster: Fragile) -> None:
+    """A restored copy takes the setting from this file, and then holds its webhooks (docs/operating/backup.md)."""
+    path = config(cluster, "operator")
+    text = path.read_text()
+    header = "\n[node]\n"
+    assert header in text, f"{path} has no table for the operator's own settings"
+    path.write_text(text.replace(header, f"{header}refuse_unsafe = true\n"))
