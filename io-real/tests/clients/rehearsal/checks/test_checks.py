@@ -187,7 +187,7 @@ def test_an_erasure_covers_the_edits_and_files_of_its_message(run, place):
     assert_fails(run, f"erasure: {place}: the erased (text edit|file of kept) ")
 
 
-def show_again(run: SmallRun, marker: str, seconds: float) -> None:
+def show_again(run: SmallRun, marker: str, seconds: int) -> None:
     run.now += seconds
     run.add(facts.Shown, user="ada", seq=5, marker=marker)
 
