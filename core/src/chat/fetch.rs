@@ -205,6 +205,10 @@ impl Chat {
             }
             Action::Entry(_, Change::Member { user: added, .. }) => {
                 self.fetch_may_add(source, subject, added);
+                // Release 2 let a server token empty a direct room, so the room may have no members.
+                if let Some(id) = id {
+                    self.absences(source, id);
+                }
                 added
             }
             Action::Person(_, ref change) => {

@@ -48,10 +48,9 @@ struct RoleChange {
 }
 
 impl Chat {
-    /// Fetches what [`Self::set_member`] reads of the room's users.
+    /// Fetches what [`Self::set_member`] reads of the room's users, if it has any.
     pub(in crate::chat) fn fetch_member_change(&self, source: &mut Source<'_>, id: RoomId, user: &str) {
         self.fetch_member(source, id, user);
-        self.absences(source, id);
         self.fetch_roster(source, id, self.details(id).kind() == RoomKind::Direct || self.trims_read(id));
     }
 

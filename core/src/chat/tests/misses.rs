@@ -306,6 +306,29 @@ fn an_erasure_in_the_entry_with_the_upgrade_misses_no_row() {
 }
 
 #[test]
+fn a_member_of_a_direct_room_that_release_2_has_emptied_is_added_without_a_miss() {
+    let admin = Subject { room: "@00000000000000000000000000000000", ..ADMIN };
+    let mut list = Vec::new();
+    let members = MemberList::encode([("bob", Role::Member)], &mut list).unwrap();
+    let create = Change::Create { kind: RoomKind::Direct, settings: Settings::default(), members };
+    let giving = |role| Change::Member { user: "bob", role: Some(role), mute_s: None };
+
+    let mut shard = Harness::of_release(ROOMS_RELEASE);
+    for change in [create, giving(Role::None)] {
+        shard.flush();
+        let command = shard.changing(admin, 0, change, None);
+        shard.fetch(&command);
+        assert_eq!(shard.apply(&command).outcome.error, None);
+    }
+
+    // A shard without any rows would skip the fetch.
+    shard.chat.set_release(RELEASE);
+    shard.create_team(RoomKind::Open, None);
+
+    shard.probe(&shard.changing(admin, 0, giving(Role::Member), None));
+}
+
+#[test]
 fn a_miss_undoes_a_command_about_messages() {
     let mut shard = Harness::of_release(RELEASE);
     let epoch = shard.create_team(RoomKind::Open, None);
