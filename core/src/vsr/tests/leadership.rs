@@ -34,6 +34,37 @@ fn h19_a_slow_disk_is_tolerated_longer_after_an_abdication() {
     }
 }
 
+/// Has all replicas store one more entry, the primary after `own_time`.
+fn write_everywhere(one: &mut One, own_time: Duration) {
+    let op = one.progress.of(IDS[1]).unwrap().op + 1;
+    let began = one.now.mono;
+
+    one.detector.note_prepared(op, began);
+    one.detector.note_acked(one.me, op, began.after(own_time));
+    for id in &IDS[1..] {
+        one.detector.note_acked(*id, op, began.after(ms(1)));
+        let acked = one.progress.all_mut().get_mut(*id).unwrap();
+        acked.op = op;
+        acked.at = began;
+    }
+}
+
+#[test]
+fn h19_a_high_mean_counts_only_while_some_writes_are_still_slow() {
+    for (every_third_write, expected) in [(ms(1), 0), (ms(500), 1)] {
+        let mut one = replica(0);
+        let pause = one.timeouts.unfit / 4;
+        (0..4).for_each(|_| write_everywhere(&mut one, ms(2_000)));
+
+        for count in 1..=8 {
+            write_everywhere(&mut one, if count % 3 == 0 { every_third_write } else { ms(1) });
+            pass(&mut one, pause);
+            abdicates(&mut one);
+        }
+        assert_eq!(one.abdications()[Abdication::SlowDisk as usize], expected);
+    }
+}
+
 #[test]
 fn h20_every_abdication_can_be_canceled_except_for_missing_entries() {
     for why in Abdication::ALL {

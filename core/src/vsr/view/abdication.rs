@@ -84,6 +84,8 @@ pub(in crate::vsr) struct Fitness {
     /// Why we are abdicating, if we are.
     asking: Option<Abdication>,
     slow_since: Option<Instant>,
+    /// When our current or latest write was last found to be slow.
+    slow_write_at: Option<Instant>,
     /// When we last abdicated because of our clock or disk.
     cooldown_from: Option<Instant>,
     /// Since when queued requests have been waiting for a buffer.
@@ -98,6 +100,7 @@ impl Fitness {
     pub(in crate::vsr) fn begin_view(&mut self, now: Instant) {
         self.asking = None;
         self.slow_since = None;
+        self.slow_write_at = None;
         self.starved = None;
         self.executed = now;
     }
@@ -232,7 +235,7 @@ impl<M: Machine> Replica<M> {
 
     /// Whether our disk is many times slower than those of a quorum of peers (or all peers) that make
     /// progress.
-    fn has_slow_disk(&self) -> bool {
+    fn has_slow_disk(&mut self) -> bool {
         let now = self.now.mono;
         let next = self.writes.durable_op() + 1;
         let theirs = self.peers_flush();
@@ -243,9 +246,14 @@ impl<M: Machine> Replica<M> {
             && self.detector.sent_at(next).is_none_or(|sent| now.since(sent) > bound)
             && self.holds_for_peer_quorum(|acked| acked.op >= next);
 
-        // Recent writes.
+        if waits || self.detector.latest_ack(self.me) > bound {
+            self.fitness.slow_write_at = Some(now);
+        }
+
+        // Recent writes. A quiet shard has few samples, so the mean alone may stem from a stall long ago.
         let ours = self.detector.ack_mean(self.me);
         let lags = theirs.is_some()
+            && self.fitness.slow_write_at.is_some_and(|at| now.since(at) < self.timeouts.unfit)
             && ours.is_some_and(|ours| ours > bound)
             && self.holds_for_peer_quorum(|acked| acked.op > 0 && now.since(acked.at) < self.timeouts.unfit);
 

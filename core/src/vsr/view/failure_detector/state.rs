@@ -161,6 +161,11 @@ impl Detector {
         self.acks.get(replica)?.mean()
     }
 
+    /// The last sample of that time, or zero.
+    pub(in crate::vsr) fn latest_ack(&self, replica: ReplicaId) -> Duration {
+        Duration::from_nanos(self.acks.get(replica).map_or(0, |it| it.latest))
+    }
+
     /// A time that the acknowledgements of `replica` rarely exceed.
     pub(super) fn ack_bound(&self, replica: ReplicaId) -> Option<Duration> {
         self.acks.get(replica)?.bound()
