@@ -297,10 +297,16 @@ impl<M: Machine> Replica<M> {
         let Ok(offer) = CheckpointRef::decode(&mut reader, &self.config.layout) else {
             return self.ignore(Ignored::Malformed);
         };
+        // What has let a mirror ask for this offer may no longer hold.
+        let must_keep_state = self.must_keep_state() && !self.superblock.wanted().transferring;
         let asked = |sync: &&mut Sync| sync.from == from && sync.stage == Stage::Asking;
         let Some(sync) = self.sync.as_mut().filter(|sync| asked(sync)) else {
             return self.ignore(Ignored::NotNow);
         };
+        if must_keep_state {
+            self.sync = None;
+            return self.ignore(Ignored::NotNow);
+        }
         if offer.op() < least || offer.number == 0 {
             if !self.state_lost {
                 self.sync = None;

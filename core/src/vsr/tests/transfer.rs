@@ -1,8 +1,11 @@
 //! State transfer, step by step.
 
+use alloc::boxed::Box;
+
 use super::*;
 use crate::vsr::checkpoint::block_io::{PARTS_MAX, Purpose};
 use crate::vsr::checkpoint::state_transfer::Sync;
+use crate::vsr::mirror::Copies;
 use crate::wire::flags::block::{GONE, OFFER};
 
 pub(super) fn take_offer(stored: &mut Stored, peer: &mut Stored) {
@@ -35,6 +38,30 @@ fn offer_of(peer: &mut One) -> Frame {
     frames_of(|effects| peer.on_request_blocks(IDS[2], &frame!(peer, RequestBlocks, flags = OFFER), effects))
         .remove(0)
         .1
+}
+
+#[test]
+fn a_mirror_declines_an_offer_once_it_has_the_last_state_of_several() {
+    let offer = offer_of(&mut Stored::at(17).one);
+    let copies = |mirrors: &[ReplicaId]| Copies {
+        members: vec![IDS[0]],
+        mirrors: mirrors.to_vec(),
+        ..Copies::default()
+    };
+
+    for (mirrors, expected) in [(&IDS[1..2], Some(true)), (&IDS[1..], None)] {
+        let mut one = replica(1);
+        know_log(&mut one, 1);
+        one.mirror = Some(Box::default());
+        one.superblock.change(|it| it.members.is_mirror = true);
+        one.set_copies(copies(&IDS[1..2]));
+        one.start_sync(IDS[0], &mut Effects::new());
+        assert_eq!(has_offer(&one), Some(false));
+
+        one.set_copies(copies(mirrors));
+        one.on_block(IDS[0], &offer, &mut Effects::new());
+        assert_eq!(has_offer(&one), expected);
+    }
 }
 
 #[test]
