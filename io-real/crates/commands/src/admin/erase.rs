@@ -73,7 +73,8 @@ pub(super) enum EraseError {
          clients show for the message")))]
     Ahead { room: String, head: u64, seq: u64 },
     #[error("{}", numbered(ErrorCode::NotErasable, format_args!(
-        "expected a message at {seq} of room {room}, found the record of an erasure, which cannot be erased")))]
+        "expected a message at {seq} of room {room}, found the record of an erasure or a handshake, which cannot be \
+         erased")))]
     NotErasable { room: String, seq: u64 },
     #[error("{source}; the messages before {seq} are erased")]
     Partial { seq: u64, source: Box<Self> },
@@ -137,7 +138,7 @@ pub(crate) fn run(args: &cli::Erase) -> Result<(), Failure> {
                 erased.push(Withdrawal { epoch: outcome.epoch, seq, ..Withdrawal::default() });
                 continue;
             }
-            // A range skips the records of earlier erasures.
+            // A range skips all but messages.
             Ok(Err(Refused { error: ErrorCode::NotErasable, .. })) if args.from.is_some() => continue,
             Ok(Err(refused)) => refused.explain(args, tenant, seq),
             Err(error) => error.into(),

@@ -100,7 +100,7 @@ pub(crate) struct Erase {
     /// The first sequence number of a range to erase.
     #[arg(long, requires = "to")]
     pub from: Option<u64>,
-    /// The last sequence number of the range, which holds at most 256. Erasure records are skipped.
+    /// The last sequence number of the range, which holds at most 256. Only messages are erased.
     #[arg(long, requires = "from")]
     pub to: Option<u64>,
     /// Overwrite the message on every replica's disk and wait for confirmation.
