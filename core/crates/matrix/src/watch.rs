@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::chat::number;
 use crate::failure::Code;
+use crate::inbound::late_events;
 use crate::matrix::Request;
 use crate::output::Direction;
 use crate::scheduler::{NEVER, Task};
@@ -69,8 +70,11 @@ pub(crate) async fn probe_homeserver(port: Port) {
     loop {
         let result = port.send_request(Request::Ping).await.map(drop);
         if result.as_ref().is_err_and(|it| it.is(Code::HomeserverUnavailable)) {
-            // It may return with older members.
-            port.links.borrow().values().for_each(|it| it.compare_at.set(0));
+            // It may return with older members, and without some transactions.
+            for link in port.links.borrow().values() {
+                link.compare_at.set(0);
+                late_events::search_soon(link);
+            }
         }
         let pause = result.as_ref().err().map_or(0, |it| it.retry_after_ms).max(port.timing.probe);
         // A homeserver that was down may have lost transactions, and one that cannot reach the bridge sends none.

@@ -1,11 +1,12 @@
 //! The task that carries a Matrix room's events to TigerChat.
 //!
 //! It reads the timeline from a stored position, because a homeserver that crashes loses transactions. A transaction wakes
-//! it, and names the events that federation has inserted behind that position.
+//! it, and names the events that federation has inserted behind that position. `late_events` finds those without one.
 //!
 //! Invariant: events are handled one at a time, and one counts as seen only when its effect is committed or refused.
 
 pub(crate) mod commands;
+pub(crate) mod late_events;
 pub(crate) mod late_redactions;
 pub(crate) mod members;
 mod messages;
@@ -22,7 +23,7 @@ use crate::matrix::{LEVELS_EVENT, MEMBER_EVENT, MESSAGE_EVENT, NAME_EVENT, REACT
 use crate::outbound::{mentions, sending};
 use crate::output::{Direction, Report};
 use crate::owed::{accounts, redactions};
-use crate::recovery::anchors;
+use crate::recovery::{anchors, events};
 use crate::remote::files;
 use crate::scheduler::NEVER;
 use crate::text::POLL_EVENTS;
@@ -57,8 +58,13 @@ async fn advance(cx: &Context) -> Result<Next> {
     let (announced, from) = (queue::end(cx, &cx.link), cx.record().token.clone());
     let page = cx.timeline(&cx.matrix_room(), from, false).await?;
     anchors::note_read(cx, &page);
-    let is_in_page = |id: &str| page.events.iter().flatten().any(|it| it.id == id);
-    for event in &page.events {
+
+    let late = late_events::before(cx, &page).await?;
+    // An older database lacks the trace of an event that has an entry.
+    late.iter().filter(|it| events::is_unaccounted(cx, it)).for_each(|it| cx.mark_seen(&it.id));
+
+    let is_in_page = |id: &str| late.iter().chain(page.events.iter().flatten()).any(|it| it.id == id);
+    for event in late.iter().map(Some).chain(page.events.iter().map(Option::as_ref)) {
         let Some(event) = event else {
             cx.totals.borrow_mut().malformed += 1;
             cx.report(Report::Malformed);
@@ -83,7 +89,7 @@ async fn advance(cx: &Context) -> Result<Next> {
     handle_announced(cx, announced, |_, _| true).await?;
     queue::drop_expired(cx);
     upgrades::redact_strays(cx).await?;
-    let wake_at = pacing::release(cx).await?.min(cx.now() + cx.timing.scan);
+    let wake_at = pacing::release(cx).await?.min(cx.now() + cx.timing.scan).min(late_events::due_at(cx));
     Ok(if cx.forget_seen() { Next::Wait(wake_at) } else { Next::Continue })
 }
 

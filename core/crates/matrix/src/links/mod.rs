@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use self::mappings::Mapping;
 use crate::failure::{Failure, Result};
-use crate::inbound::{late_redactions, pacing, queue};
+use crate::inbound::{late_events, late_redactions, pacing, queue};
 use crate::outbound::mentions::Readers;
 use crate::output::{Direction, LinkStatus, Output, Report};
 use crate::owed::gaps::Gap;
@@ -150,6 +150,7 @@ pub(crate) struct Link {
     /// The authors whose refused messages have had a notice lately, with its time.
     pub(crate) refused_authors: RefCell<BTreeMap<String, u64>>,
     pub(crate) owed: RefCell<owed::Progress>,
+    pub(crate) late_events: RefCell<late_events::Search>,
     pub(crate) late_redactions: RefCell<late_redactions::Search>,
     health: RefCell<[Health; 2]>,
     last_error: RefCell<Option<Failure>>,
@@ -216,6 +217,7 @@ impl Link {
         self.survey.take();
         self.readers.take();
         self.owed.take();
+        self.late_events.take();
         self.late_redactions.take();
         self.health.take();
         self.last_error.take();

@@ -209,6 +209,22 @@ impl Port {
         from: Option<String>,
         is_backward: bool,
     ) -> Result<Timeline> {
+        let limit = if is_backward && from.is_none() { 1 } else { self.timing.page };
+        self.read_timeline(room, from, is_backward, limit).await
+    }
+
+    /// The events before a position, newest first.
+    pub(crate) async fn earlier_events(&self, room: &str, from: String, limit: usize) -> Result<Timeline> {
+        self.read_timeline(room, Some(from), true, limit).await
+    }
+
+    async fn read_timeline(
+        &self,
+        room: &str,
+        from: Option<String>,
+        is_backward: bool,
+        limit: usize,
+    ) -> Result<Timeline> {
         #[derive(Deserialize)]
         struct Page<'a> {
             #[serde(borrow)]
@@ -217,7 +233,6 @@ impl Port {
             end: Option<String>,
         }
 
-        let limit = if is_backward && from.is_none() { 1 } else { self.timing.page };
         let request = Request::Messages { room: room.into(), from: from.clone(), is_backward, limit };
         let body = self.send_request(request).await?;
         let Page { chunk, start, end } = parse(&body)?;

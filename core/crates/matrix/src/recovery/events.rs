@@ -23,7 +23,7 @@ use crate::owed::{redactions, users};
 const SIMULTANEOUS_MAX: usize = 20;
 
 /// Whether the bridge has sent or carried this event, although the database has no trace of that.
-pub(super) fn is_unaccounted(cx: &Context, event: &Event) -> bool {
+pub(crate) fn is_unaccounted(cx: &Context, event: &Event) -> bool {
     if cx.has_seen(&event.id) {
         return false;
     }

@@ -5,16 +5,17 @@
 pub(crate) mod anchors;
 pub(crate) mod entries;
 pub(crate) mod events;
-mod late_events;
 pub(crate) mod registry;
-mod resumption;
+pub(crate) mod resumption;
 pub(crate) mod unplaced;
 
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{Code, Failure, Result, unless_refused};
+use crate::inbound::late_events;
 use crate::links::{Context, Ending, Next};
 use crate::matrix::state::RoomState;
 use crate::matrix::{Request, Timeline};
@@ -185,7 +186,11 @@ async fn end_detection(cx: &Context, survey: &mut Survey) {
     }
 
     if cx.record().ending.is_none() && !survey.is_room_gone {
-        late_events::search(cx).await;
+        // A copy of the database can lack only a late event. A failure is not repeated, because a dead server may cause it.
+        let late = late_events::find(cx, BTreeSet::new(), late_events::ROUTINE_REACH).await;
+        if late.iter().flatten().any(|it| events::is_unaccounted(cx, it)) {
+            cx.update(|it| it.recovery.is_database_behind = true);
+        }
     }
     let is_behind = cx.record().recovery.is_database_behind;
     survey.begin(cx, if is_behind { Stage::Matching } else { Stage::Done });

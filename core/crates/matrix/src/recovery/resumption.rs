@@ -61,7 +61,7 @@ fn is_redaction_lost(cx: &Context, event: &Event) -> bool {
 }
 
 /// Whether it is older than the link, or than the list of handled events.
-pub(super) fn is_outdated(cx: &Context, event: &Event) -> bool {
+pub(crate) fn is_outdated(cx: &Context, event: &Event) -> bool {
     event.time() < cx.record().since_event.max(cx.unix().saturating_sub(SEEN_FOR))
 }
 

@@ -3,10 +3,14 @@
 use serde_json::{Value, json};
 
 use super::{ADMIN, CHAT_USERS, EMOJI, MATRIX_USERS};
+use crate::checkers::draft_of_event;
 use crate::homeserver::rooms::{EPOCH_MS, Event, LEVELS, MESSAGE, REACTION, REDACTION};
 use crate::host::names;
 use crate::ledger::TEAM;
 use crate::scenario::Scenario;
+
+/// Well within the bridge's routine search, which may come some events later.
+const RECENT_EVENTS: usize = 30;
 
 fn text(body: &str) -> Value {
     json!({"msgtype": "m.text", "body": body})
@@ -46,7 +50,24 @@ impl Scenario {
             content["tigerchat.entry"] = parent.content["tigerchat.entry"].clone();
         }
         self.ledger.add("late events", is_late.into());
-        self.send(Event { is_late, ..Event::new(&self.matrix_room(room), user, MESSAGE, content) });
+        let is_within_reach = is_late && self.has_recent_message(room, user);
+        self.send(Event {
+            is_late,
+            is_within_reach,
+            ..Event::new(&self.matrix_room(room), user, MESSAGE, content)
+        });
+    }
+
+    /// Whether the user has a message of the present link near the end of the timeline. A late event of theirs follows it.
+    fn has_recent_message(&self, room: usize, user: &str) -> bool {
+        let id = self.matrix_room(room);
+        let recent = self.homeserver.rooms.of(&id).rev().take(RECENT_EVENTS);
+        let mut drafts = recent.filter(|it| it.sender == user && !it.is_late).filter_map(draft_of_event);
+
+        drafts.any(|at| {
+            let draft = &self.ledger.drafts[at];
+            draft.is_linked && !draft.is_link_pending && draft.link_changes == self.ledger.link_changes[room]
+        })
     }
 
     fn edit(&mut self, room: usize, user: &str, original: &str) {

@@ -8,6 +8,7 @@ use tigerchat_matrix_core::Report;
 
 use super::{End, Verdict, draft_of_event, require};
 use crate::actions::CHAT_USERS;
+use crate::homeserver::rooms::Event;
 use crate::host::names;
 use crate::ledger::{LOBBY, ROOMS, TEAM};
 use crate::obstacles::DELETED_USER;
@@ -93,11 +94,12 @@ fn has_arrived(end: &End<'_>, at: usize) -> Option<bool> {
     Some(is_excused && copies.live_entries() == 0)
 }
 
-/// Federation gives a late event no place among the others.
+/// A late event has a place only among those of its sender, and none if its transaction is lost.
 fn check_order(end: &End<'_>, room: usize) -> Verdict {
     let mut last = BTreeMap::new();
     let mut last_from_matrix = 0;
-    let events = end.run.homeserver.rooms.events.iter().filter(|it| it.is_visible() && !it.is_late);
+    let has_place = |it: &Event| !it.is_late || (it.is_within_reach && !it.is_transaction_lost);
+    let events = end.run.homeserver.rooms.events.iter().filter(|it| it.is_visible() && has_place(it));
     for (event, at) in events.filter_map(|it| Some((it, draft_of_event(it)?))) {
         let draft = &end.run.ledger.drafts[at];
         let entry = end.copies[at].entries.first().filter(|_| draft.room == room && !draft.is_edit);
@@ -109,6 +111,13 @@ fn check_order(end: &End<'_>, room: usize) -> Verdict {
         // Slow mode keeps only the order of each sender's messages.
         let is_paced = draft.is_from_matrix && room == TEAM && end.run.ledger.obstacles.had_slow_mode;
         let of_sender = last.insert((draft.is_from_matrix, Some(&draft.author)), seq).unwrap_or(0);
+        if event.is_late {
+            let describe =
+                || format!("entry {seq} follows its sender's entry {of_sender} in Matrix: {event:?}");
+            end.excuse(require(NAME, of_sender <= seq, describe), || end.undone_expiry(at))?;
+            continue;
+        }
+
         let of_room = last.entry((draft.is_from_matrix, None)).or_insert(0);
         let before =
             if is_paced || (draft.is_from_matrix && of_sender > *of_room) { of_sender } else { *of_room };

@@ -65,7 +65,7 @@ fn draft_of_entry(entry: &Value) -> Option<usize> {
     draft_in_body(&entry["body"])
 }
 
-fn draft_of_event(event: &Event) -> Option<usize> {
+pub(crate) fn draft_of_event(event: &Event) -> Option<usize> {
     draft_in(&event.content["body"]).filter(|_| event.kind == MESSAGE)
 }
 

@@ -130,9 +130,10 @@ impl Homeserver {
         let mut timeline = Vec::from_iter(events.map(|(at, it)| (format!("{:06}-{at:06}", it.depth), it)));
         timeline.sort_by(|a, b| a.0.cmp(&b.0));
         if is_backward {
-            let earlier = timeline.iter().rev().filter(|it| Some(&it.0) <= from.as_ref());
-            let chunk = Value::from_iter(earlier.take(limit).map(|it| it.1.json()));
-            return json!({"chunk": chunk, "start": timeline.last().map(|it| &it.0)});
+            let mut earlier = timeline.iter().rev().filter(|it| Some(&it.0) <= from.as_ref());
+            let chunk = Value::from_iter(earlier.by_ref().take(limit).map(|it| it.1.json()));
+            let end = earlier.next().map(|it| &it.0);
+            return json!({"chunk": chunk, "start": timeline.last().map(|it| &it.0), "end": end});
         }
         let page = Vec::from_iter(timeline.iter().filter(|it| Some(&it.0) > from.as_ref()).take(limit));
         json!({"chunk": Value::from_iter(page.iter().map(|it| it.1.json())), "end": page.last().map(|it| &it.0)})

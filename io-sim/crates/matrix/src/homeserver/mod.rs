@@ -239,16 +239,25 @@ impl Homeserver {
         }
     }
 
-    /// Its queue for the bridge is partly in memory. The bridge cannot find a late event that is lost there.
+    /// Its queue for the bridge is partly in memory. The bridge could not find a late event beyond its reach.
     pub(crate) fn crash(&mut self, ledger: &mut Ledger) {
         ledger.count("crashes of the homeserver");
         self.step(ledger);
         ledger.notes.push("the homeserver crashes".into());
         self.up_at = ledger.now + 10 + ledger.below(300);
         self.recent.clear();
-        let before = self.unsent.len();
-        self.unsent.retain(|at| self.rooms.events[*at].is_late || ledger.chance(30));
-        ledger.add("events lost from transactions", (before - self.unsent.len()) as u64);
+
+        self.unsent.retain(|at| {
+            let event = &mut self.rooms.events[*at];
+            event.is_transaction_lost = (!event.is_late || event.is_within_reach) && ledger.chance(70);
+            ledger.add("events lost from transactions", event.is_transaction_lost.into());
+            ledger.add(
+                "late events lost from transactions",
+                (event.is_transaction_lost && event.is_late).into(),
+            );
+            !event.is_transaction_lost
+        });
+
         // A slow send stays, as if a worker had it.
         for (due, caller, _) in self.requests.extract_if(.., |it| it.1.is_some()) {
             self.responses.extend(caller.map(|caller| (due, caller, no_answer())));

@@ -33,6 +33,9 @@ pub(crate) struct Event {
     pub(crate) redacted_by: Option<String>,
     /// Federation has inserted it before the end of the timeline.
     pub(crate) is_late: bool,
+    /// It is late, and the bridge can find it without a transaction.
+    pub(crate) is_within_reach: bool,
+    pub(crate) is_transaction_lost: bool,
     pub(crate) depth: u64,
     pub(crate) stored_at: u64,
     /// The users who were joined or invited when it was stored.
