@@ -60,6 +60,7 @@ class Chat:
         return push[kind]
 
     def join(self, room):
-        assert "room_open" in self.call("room_open", room=room)
+        answer = self.call("room_open", room=room)
+        assert "room_open" in answer, answer
         assert "subscribe" in self.call("subscribe", room=room)
         return self

@@ -74,7 +74,7 @@ def test_removed_nodes_that_return_with_their_old_quorum_serve_no_clients(tmp_pa
             site.spawn(name)
         for node in (site["b"], site["c"]):
             wait_until("it is told", lambda node=node: "key_withdrawn" in (node.admin("/health") or ""))
-            assert "this node serves no clients" in node.log.read_text()
+            wait_until("it logs that", lambda node=node: "this node serves no clients" in node.log.read_text())
             assert node.admin("/readyz") is get(f"http://127.0.0.1:{node.port}/readyz") is None
             with pytest.raises(Refused):
                 Rest(node, node.mint("ada"))("GET", f"/rooms/{site.rooms[1]}/messages")
