@@ -203,6 +203,11 @@ async fn erase_removed(cx: &Context, seq: u64, mapping: &Mapping) -> Result<bool
         return Ok(false);
     }
 
+    erase_as_bridge(cx, seq).await
+}
+
+/// Erases the entry of an event that was redacted in Matrix. Returns whether the cluster has agreed.
+pub(crate) async fn erase_as_bridge(cx: &Context, seq: u64) -> Result<bool> {
     let erasure = unless_denied(cx.command::<Value>(None, "erase", json!({"seq": seq})).await)?;
     Ok(erasure.inspect(|_| cx.retire(seq, true)).is_some())
 }

@@ -9,7 +9,7 @@ pub(crate) mod commands;
 pub(crate) mod late_events;
 pub(crate) mod late_redactions;
 pub(crate) mod members;
-mod messages;
+pub(crate) mod messages;
 pub(crate) mod pacing;
 pub(crate) mod queue;
 pub(crate) mod refusals;

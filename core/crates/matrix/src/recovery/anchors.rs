@@ -37,10 +37,18 @@ pub(super) fn was_redacted(cx: &Context, event: &str) -> bool {
     cx.table::<bool>("redactions").get(event).is_some()
 }
 
+/// Whether the link has seen that a Matrix user had redacted this event.
+pub(super) fn was_removed_in_matrix(cx: &Context, event: &str) -> bool {
+    cx.table::<bool>("removed-in-matrix").get(event).is_some()
+}
+
 /// Takes an event that is about to be carried or matched. If it is redacted already, it must not return with a restore.
 pub(crate) fn note_handled(cx: &Context, event: &Event) {
-    if event.is_content() && event.redacted_by().is_some() {
-        cx.table("redactions").put(&event.id, &true);
+    let Some(remover) = event.redacted_by().filter(|_| event.is_content()) else { return };
+
+    cx.table("redactions").put(&event.id, &true);
+    if !cx.names.is_ours(remover) {
+        cx.table("removed-in-matrix").put(&event.id, &true);
     }
 }
 

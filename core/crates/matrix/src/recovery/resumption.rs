@@ -3,7 +3,9 @@
 //! Invariant: an event that may have been handled is not handled again, unless the room's log proves that it has no entry.
 
 use super::{Survey, anchors};
+use crate::chat::REACTION;
 use crate::failure::Result;
+use crate::inbound::messages;
 use crate::links::Context;
 use crate::links::mappings::SEEN_FOR;
 use crate::matrix::Timeline;
@@ -20,6 +22,8 @@ pub(super) async fn pass_page(cx: &Context, survey: &mut Survey, page: &Timeline
     let room = survey.matrix_room(cx);
     for event in page.events.iter().flatten() {
         if event.redacted_by().is_none() && is_redaction_lost(cx, event) {
+            // In this order, because a repeated page would skip a redacted event.
+            erase_if_removed(cx, event).await?;
             redactions::redact(cx, &room, &event.id, &event.sender).await?;
         }
     }
@@ -58,6 +62,19 @@ fn set_position(cx: &Context, survey: &Survey) {
 fn is_redaction_lost(cx: &Context, event: &Event) -> bool {
     let was_redacted = cx.mapping_of(&event.id).is_some_and(|(_, it)| it.is_redacted && it.event == event.id);
     was_redacted || anchors::was_redacted(cx, &event.id)
+}
+
+/// Erases the entry of a Matrix user's event whose redaction the homeserver has lost before it could cross.
+async fn erase_if_removed(cx: &Context, event: &Event) -> Result {
+    let Some((seq, mapping)) = cx.mapping_of(&event.id) else { return Ok(()) };
+    let is_replaced =
+        mapping.kind == REACTION && cx.live_reaction(mapping.parent, mapping.reaction) != Some(seq);
+    let is_in_force = !is_replaced && cx.record().ending.is_none();
+    if !is_in_force || cx.names.is_ours(&event.sender) || !anchors::was_removed_in_matrix(cx, &event.id) {
+        return Ok(());
+    }
+
+    messages::erase_as_bridge(cx, seq).await.map(drop)
 }
 
 /// Whether it is older than the link, or than the list of handled events.
