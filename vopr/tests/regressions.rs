@@ -155,6 +155,11 @@ fn a_redaction_that_a_rebuild_has_seen_and_a_restore_has_lost_still_erases_its_e
 }
 
 #[test]
+fn a_webhook_may_precede_an_entry_that_a_restore_brings_back_from_retention() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_045_002_135).unwrap()), None);
+}
+
+#[test]
 fn a_survivor_that_has_finished_a_key_rotation_can_be_recovered() {
     let recipe = "world plan=swarm,regions=2,shards=2 seed=180014100005 dice=180014100005\n";
     assert_eq!(judge_simulation(&Simulation::parse(recipe).unwrap()), None);

@@ -33,6 +33,8 @@ pub struct Webhooks {
     prefixes: BTreeMap<String, Cluster>,
     cluster: Cluster,
     forks: Vec<Fork>,
+    /// The number of requests before each fork.
+    requests_at_forks: Vec<u64>,
     /// The shards from which each entry was sent, with its op.
     locations: BTreeMap<EntryId, BTreeSet<(Option<ShardId>, u64)>>,
     requests: u64,
@@ -54,6 +56,7 @@ struct Seen {
     ids: BTreeSet<String>,
     time: u64,
     offered: u64,
+    last_offered: u64,
     accepted: Option<u64>,
     /// The number of requests when an operator first skipped it.
     skipped: Option<u64>,
@@ -84,6 +87,7 @@ impl Checker for Webhooks {
             }
             ClientEvent::Notice(Notice::Forked(fork)) => {
                 self.forks.push(*fork);
+                self.requests_at_forks.push(self.requests);
                 if fork.cause == Operation::Restore {
                     self.cluster = Cluster::Restored(fork.cluster);
                 }
@@ -133,11 +137,13 @@ impl Webhooks {
             ids: [id.into()].into(),
             time,
             offered: self.requests,
+            last_offered: self.requests,
             accepted: None,
             skipped: None,
             is_replayed: false,
         };
         let seen = self.entries.entry(entry.clone()).or_insert(first);
+        seen.last_offered = self.requests;
         seen.accepted = seen.accepted.or(is_accepted.then_some(self.requests));
 
         if seen.ids.insert(id.into()) {
@@ -217,22 +223,30 @@ impl Webhooks {
 
     /// Order is checked only now, because an entry that retention removes may be skipped.
     fn check(&self, owed: &[(EntryId, u64)]) -> Result<(), Violation> {
-        let mut previous: Option<(&EntryId, u64)> = None;
+        let mut previous: Option<(&EntryId, &Seen)> = None;
         for (entry, time) in owed {
             let seen = self.entries.get(entry).filter(|seen| seen.time == *time);
             let seen = seen.filter(|seen| seen.accepted.is_some() || !seen.is_replayed);
-            let Some((offered, accepted)) = seen.and_then(|seen| Some((seen.offered, seen.passed()?))) else {
+            let Some(seen) = seen.filter(|seen| seen.passed().is_some()) else {
                 return violated(NAME, format!("entry {entry:?} was never delivered"));
             };
-            if let Some((before, _)) = previous.filter(|(before, at)| before.0 == entry.0 && offered <= *at) {
+            if let Some((before, _)) = previous.filter(|it| it.0.0 == entry.0 && !self.follows(seen, it.1)) {
                 return violated(
                     NAME,
                     format!("entry {entry:?} was sent before {before:?} had been accepted"),
                 );
             }
-            previous = Some((entry, accepted));
+            previous = Some((entry, seen));
         }
         Ok(())
+    }
+
+    /// A fork can bring back an entry that retention had removed before its turn. The later entry must then follow it again.
+    fn follows(&self, later: &Seen, earlier: &Seen) -> bool {
+        let has_returned =
+            self.requests_at_forks.iter().any(|at| (later.offered..earlier.offered).contains(at));
+        let offered = if has_returned { later.last_offered } else { later.offered };
+        earlier.passed().is_some_and(|passed| offered > passed)
     }
 }
 
