@@ -35,7 +35,7 @@ impl Counted for Matrix {
         ("requests to a silent server", 10),
         ("late events", 50),
         ("events lost from transactions", 20),
-        ("late events lost from transactions", 0),
+        ("gaps in the timeline", 5),
         ("responses lost", 300),
         ("rate limits", 300),
         ("crashes of the bridge", 200),

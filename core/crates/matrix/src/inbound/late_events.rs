@@ -1,9 +1,11 @@
-//! The search for events that federation has inserted behind a link's position.
+//! The search for events that federation has inserted behind a link's position, or has yet to fetch.
 //!
-//! A transaction names such an event, but can be delayed or lost. A server's own events are in the order of its sending, so a
-//! late event lies between the position and the last handled event of its server.
+//! The transaction that names a late event can be delayed or lost. After an outage, the homeserver also has gaps, which it
+//! fills only when a client reads backward, and without any transaction. A server's own events are in the order of its
+//! sending, so both kinds lie between its new event and its last handled one.
 
 use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::queue;
@@ -13,11 +15,10 @@ use crate::matrix::Timeline;
 use crate::matrix::event::Event;
 use crate::recovery::resumption::is_outdated;
 
-/// How many events are read without a sign of a late one.
-pub(crate) const ROUTINE_REACH: usize = 100;
-/// How many events are read at most for the last handled event of a server.
+/// The fewest and the most events that a routine search reads. The latter limits every search.
+const REACH_MIN: usize = 100;
 const REACH_MAX: usize = 1_000;
-/// That event is usually among the first few.
+/// A server's last handled event is usually among the first few before its new one.
 const FIRST_PAGE: usize = 10;
 const LATER_PAGE: usize = 100;
 /// The homeserver may ask other servers for an earlier page. Without a limit, a dead one would block the link.
@@ -27,9 +28,28 @@ const ATTEMPTS_MAX: u32 = 3;
 pub(crate) struct Search {
     /// When the next routine search is due.
     due_at: u64,
+    /// The number of events before the position in which the homeserver may be filling a gap, and until when.
+    unsettled: usize,
+    settles_at: u64,
     failures: u32,
     /// No search begins until then, because the last attempts have failed.
     paused_until: u64,
+}
+
+/// An event that a page lacks.
+#[derive(Debug)]
+pub(super) struct LateEvent {
+    pub(super) event: Event,
+    /// The index of the page's event that follows it.
+    pub(super) before: usize,
+}
+
+/// What a search reads at least.
+#[derive(Debug, Default)]
+struct Scope {
+    /// Back to the last handled event of each.
+    servers: BTreeSet<String>,
+    events: usize,
 }
 
 /// Has the link search before it reads on, because a transaction may be lost.
@@ -42,72 +62,117 @@ pub(super) fn due_at(cx: &Context) -> u64 {
     search.due_at.max(search.paused_until)
 }
 
-/// Returns the late events to handle before a page that has just been read, oldest first.
-pub(super) async fn before(cx: &Context, page: &Timeline) -> Result<Vec<Event>> {
-    if cx.now() < cx.link.late_events.borrow().paused_until {
-        return Ok(Vec::new());
-    }
-
-    // Transactions come in the order of arrival. So whatever precedes an announced event is announced too, or lost.
-    let is_unannounced = |it: &&Event| is_new(cx, it) && queue::position(cx, &it.id).is_none();
-    let servers = page.events.iter().flatten().filter(is_unannounced).map(Event::server).collect();
-    if cx.now() < due_at(cx) {
-        let found = find(cx, servers, 0).await;
-        return count_attempt(cx, found);
-    }
-
-    cx.link.late_events.borrow_mut().due_at = cx.now() + cx.timing.compare;
-    let found = find(cx, servers, ROUTINE_REACH).await;
-    // The search stays due until all that it finds has been handled.
-    if !found.as_ref().is_ok_and(Vec::is_empty) {
-        search_soon(&cx.link);
-    }
-    count_attempt(cx, found)
+/// Returns the late events just before the link's position, oldest first.
+pub(crate) async fn find_recent(cx: &Context) -> Result<Vec<Event>> {
+    let position = cx.record().token.clone();
+    let events = read_backward(cx, position, Scope { events: REACH_MIN, ..Scope::default() }).await?;
+    Ok(select(cx, events, &Timeline::default()).into_iter().map(|it| it.event).collect())
 }
 
-fn count_attempt(cx: &Context, found: Result<Vec<Event>>) -> Result<Vec<Event>> {
+/// Returns the late events to handle with a page that has just been read, oldest first.
+pub(super) async fn find(cx: &Context, page: &Timeline) -> Result<Vec<LateEvent>> {
+    let is_routine = cx.now() >= due_at(cx);
+    let mut scope = Scope { servers: servers_with_news(cx, page), events: page.events.len() };
+    let has_news = !scope.servers.is_empty();
+    {
+        let mut search = cx.link.late_events.borrow_mut();
+        if is_routine {
+            scope.events += search.unsettled.max(REACH_MIN);
+            search.due_at =
+                cx.now() + if cx.now() < search.settles_at { cx.timing.scan } else { cx.timing.compare };
+        }
+        if search.unsettled > 0 {
+            search.unsettled = REACH_MAX.min(search.unsettled + page.events.len());
+        }
+        if cx.now() < search.paused_until || !(is_routine || has_news) {
+            return Ok(Vec::new());
+        }
+    }
+
+    // Only a page that spans a gap makes the homeserver fill it at once.
+    let end = page.end.clone().or_else(|| cx.record().token.clone());
+    let events = match read_backward(cx, end, scope).await {
+        Ok(events) => events,
+        Err(_) if has_failed_too_often(cx) => return Ok(Vec::new()),
+        Err(failure) => return Err(failure),
+    };
+    let count = events.len();
+    let late = select(cx, events, page);
+
     let mut search = cx.link.late_events.borrow_mut();
-    search.failures = if found.is_ok() { 0 } else { search.failures + 1 };
-    if search.failures < ATTEMPTS_MAX {
-        return found;
-    }
-
     search.failures = 0;
-    search.paused_until = cx.now() + cx.timing.compare;
-    Ok(Vec::new())
+    if has_news || !late.is_empty() {
+        search.unsettled = search.unsettled.max(count);
+        search.settles_at = cx.now() + cx.timing.scan;
+        // The search is due until all that it finds has been handled.
+        search.due_at = if late.is_empty() { search.due_at.min(search.settles_at) } else { 0 };
+    } else if cx.now() >= search.settles_at {
+        search.unsettled = 0;
+    }
+    Ok(late)
 }
 
-/// Returns the late events among the `reach` events before the position, and those of `servers`, oldest first.
-pub(crate) async fn find(cx: &Context, servers: BTreeSet<&str>, reach: usize) -> Result<Vec<Event>> {
-    let newest_first = read_backward(cx, servers, reach).await?;
-
-    // What precedes every seen event may be older than the link, whatever its sender's clock showed.
-    let within_link = newest_first.into_iter().rev().skip_while(|it| !cx.has_seen(&it.id));
-    // A repeated state event could undo a later decision, so only its transaction counts.
-    let is_due = |it: &Event| it.state_key().is_none() || queue::position(cx, &it.id).is_some();
-    Ok(within_link.filter(|it| is_new(cx, it) && is_due(it) && !is_outdated(cx, it)).collect())
+fn servers_with_news(cx: &Context, page: &Timeline) -> BTreeSet<String> {
+    let in_page = page.events.iter().flatten().filter(|it| is_new(cx, it)).map(|it| it.server().into());
+    in_page.chain(queue::first_servers(cx)).filter(|it| *it != cx.names.server).collect()
 }
 
-async fn read_backward(cx: &Context, mut servers: BTreeSet<&str>, reach: usize) -> Result<Vec<Event>> {
+/// Counts a failure, after which the search is due again.
+fn has_failed_too_often(cx: &Context) -> bool {
+    let mut search = cx.link.late_events.borrow_mut();
+    search.due_at = 0;
+    search.failures = (search.failures + 1) % ATTEMPTS_MAX;
+    if search.failures == 0 {
+        search.paused_until = cx.now() + cx.timing.compare;
+    }
+    search.failures == 0
+}
+
+/// Returns the events before a position, newest first.
+async fn read_backward(cx: &Context, mut position: Option<String>, mut scope: Scope) -> Result<Vec<Event>> {
     let mut events = Vec::new();
     let mut count = 0;
-    let mut position = cx.record().token.clone();
 
-    while let Some(from) = position.filter(|_| count < if servers.is_empty() { reach } else { REACH_MAX }) {
-        let limit = if count == 0 { reach.max(FIRST_PAGE) } else { LATER_PAGE };
+    while let Some(from) = position {
+        let limit = if count == 0 { LATER_PAGE.min(scope.events + FIRST_PAGE) } else { LATER_PAGE };
         let page = cx.earlier_events(&cx.matrix_room(), from, limit).await?;
         count += limit;
 
         let has_left_link = page.events.iter().flatten().all(|it| is_outdated(cx, it));
-        position = page.end.filter(|_| !has_left_link);
         for event in page.events.into_iter().flatten() {
             if cx.has_seen(&event.id) {
-                servers.remove(event.server());
+                scope.servers.remove(event.server());
             }
             events.push(event);
         }
+
+        let is_enough = count >= REACH_MAX || (count >= scope.events && scope.servers.is_empty());
+        position = page.end.filter(|_| !has_left_link && !is_enough);
     }
     Ok(events)
+}
+
+/// Picks the events that are still to be handled and that the page lacks.
+fn select(cx: &Context, newest_first: Vec<Event>, page: &Timeline) -> Vec<LateEvent> {
+    let index_in_page =
+        |id: &str| page.events.iter().position(|it| it.as_ref().is_some_and(|it| it.id == id));
+    let mut late = Vec::new();
+    let mut before = 0;
+
+    // What precedes every known event may be older than the link, whatever its sender's clock showed.
+    let is_known = |it: &Event| cx.has_seen(&it.id) || index_in_page(&it.id).is_some();
+    for event in newest_first.into_iter().rev().skip_while(|it| !is_known(it)) {
+        // A repeated state event could undo a later decision, so it counts only once it is announced.
+        let is_due = event.state_key().is_none() || queue::position(cx, &event.id).is_some();
+        match index_in_page(&event.id) {
+            Some(index) => before = index + 1,
+            None if is_due && is_new(cx, &event) && !is_outdated(cx, &event) => {
+                late.push(LateEvent { event, before })
+            }
+            None => {}
+        }
+    }
+    late
 }
 
 /// Whether it comes from another server, and is still to be handled.

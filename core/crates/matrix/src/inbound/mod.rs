@@ -15,6 +15,9 @@ pub(crate) mod queue;
 pub(crate) mod refusals;
 pub(crate) mod upgrades;
 
+use alloc::vec::Vec;
+
+use self::late_events::LateEvent;
 use crate::failure::Result;
 use crate::links::{Context, Next};
 use crate::matrix::event::Event;
@@ -59,12 +62,18 @@ async fn advance(cx: &Context) -> Result<Next> {
     let page = cx.timeline(&cx.matrix_room(), from, false).await?;
     anchors::note_read(cx, &page);
 
-    let late = late_events::before(cx, &page).await?;
-    // An older database lacks the trace of an event that has an entry.
-    late.iter().filter(|it| events::is_unaccounted(cx, it)).for_each(|it| cx.mark_seen(&it.id));
+    let late = late_events::find(cx, &page).await?;
+    let mut in_order = Vec::from_iter(page.events.iter().map(Option::as_ref));
+    for LateEvent { event, before } in late.iter().rev() {
+        // An older database lacks the trace of an event that has an entry.
+        if events::is_unaccounted(cx, event) {
+            cx.mark_seen(&event.id);
+        }
+        in_order.insert(*before, Some(event));
+    }
 
-    let is_in_page = |id: &str| late.iter().chain(page.events.iter().flatten()).any(|it| it.id == id);
-    for event in late.iter().map(Some).chain(page.events.iter().map(Option::as_ref)) {
+    let is_in_page = |id: &str| in_order.iter().flatten().any(|it| it.id == id);
+    for event in &in_order {
         let Some(event) = event else {
             cx.totals.borrow_mut().malformed += 1;
             cx.report(Report::Malformed);

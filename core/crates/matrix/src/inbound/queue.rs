@@ -72,6 +72,11 @@ pub(super) fn first_before(cx: &Context, from: u64, end: u64) -> Option<(u64, An
     first.map(|(key, event)| (number_of(&key), event)).filter(|it| it.0 < end)
 }
 
+/// The servers of the events that have waited longest.
+pub(super) fn first_servers(cx: &Context) -> impl Iterator<Item = String> {
+    cx.table::<Announced>(QUEUE).from("", BATCH).into_iter().map(|(_, (_, server))| server)
+}
+
 pub(super) fn remove(cx: &Context, event: &str) {
     if let Some(position) = position(cx, event) {
         cx.table::<Announced>(QUEUE).delete(&ordered(position));

@@ -9,7 +9,6 @@ pub(crate) mod registry;
 pub(crate) mod resumption;
 pub(crate) mod unplaced;
 
-use alloc::collections::BTreeSet;
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
@@ -187,7 +186,7 @@ async fn end_detection(cx: &Context, survey: &mut Survey) {
 
     if cx.record().ending.is_none() && !survey.is_room_gone {
         // A copy of the database can lack only a late event. A failure is not repeated, because a dead server may cause it.
-        let late = late_events::find(cx, BTreeSet::new(), late_events::ROUTINE_REACH).await;
+        let late = late_events::find_recent(cx).await;
         if late.iter().flatten().any(|it| events::is_unaccounted(cx, it)) {
             cx.update(|it| it.recovery.is_database_behind = true);
         }

@@ -27,7 +27,9 @@ impl Scenario {
 
     fn recent_event(&mut self, room: usize, fits: impl Fn(&Event) -> bool) -> Option<Event> {
         let id = self.matrix_room(room);
-        let events = Vec::from_iter(self.homeserver.rooms.of(&id).filter(|it| it.is_visible() && fits(it)));
+        let events = Vec::from_iter(
+            self.homeserver.rooms.of(&id).filter(|it| it.is_visible() && !it.is_unfetched && fits(it)),
+        );
         self.ledger.recent(&events).cloned()
     }
 
@@ -124,6 +126,7 @@ impl Scenario {
                 let content = self.ledger.pick(&garbage).unwrap_or_default();
                 self.send(Event::new(&id, user, MESSAGE, content));
             }
+            (64..67, ..) if is_remote && self.has_recent_message(room, user) => self.leave_gap(room, user),
             (64..72, ..) => self.post(room, user, None, is_remote),
             (72..75, ..) if is_remote => self.overtake_message(room, user),
             // The homeserver's administrator can force anyone in.
@@ -146,6 +149,15 @@ impl Scenario {
             let membership = if self.ledger.chance(30) { "ban" } else { "leave" };
             self.send(Event::member(&id, sender, target, membership));
         }
+    }
+
+    /// After an outage, a server sends only its last message.
+    fn leave_gap(&mut self, room: usize, user: &str) {
+        let content = text(&self.draft(room, user, false));
+        let message = Event::new(&self.matrix_room(room), user, MESSAGE, content);
+        self.ledger.count("gaps in the timeline");
+        self.send(Event { is_late: true, is_within_reach: true, is_unfetched: true, ..message });
+        self.post(room, user, None, false);
     }
 
     /// An edit and a reaction arrive before their message.

@@ -203,6 +203,9 @@ impl Homeserver {
         let now = ledger.now;
         self.rooms.now = now;
         for (_, caller, request) in Vec::from_iter(self.requests.extract_if(.., |it| it.0 <= now)) {
+            if let Request::Messages { room, from: Some(_), is_backward: true, .. } = &request {
+                self.rooms.fill_gaps(room);
+            }
             let response = self.execute(&request);
             if let Err((_, errcode)) = response {
                 ledger.add("redactions refused", matches!(request, Request::Redact { .. }).into());
@@ -215,7 +218,9 @@ impl Homeserver {
         }
         for at in self.queued..self.rooms.events.len() {
             ledger.notes.push(format!("Matrix has {}", self.rooms.events[at].json()));
-            self.unsent.push_back(at);
+            if !self.rooms.events[at].is_unfetched {
+                self.unsent.push_back(at);
+            }
         }
         self.queued = self.rooms.events.len();
     }
@@ -251,10 +256,6 @@ impl Homeserver {
             let event = &mut self.rooms.events[*at];
             event.is_transaction_lost = (!event.is_late || event.is_within_reach) && ledger.chance(70);
             ledger.add("events lost from transactions", event.is_transaction_lost.into());
-            ledger.add(
-                "late events lost from transactions",
-                (event.is_transaction_lost && event.is_late).into(),
-            );
             !event.is_transaction_lost
         });
 

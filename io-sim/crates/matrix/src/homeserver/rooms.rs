@@ -36,6 +36,8 @@ pub(crate) struct Event {
     /// It is late, and the bridge can find it without a transaction.
     pub(crate) is_within_reach: bool,
     pub(crate) is_transaction_lost: bool,
+    /// It is in a gap of the timeline, so the homeserver has it only once a client reads backward.
+    pub(crate) is_unfetched: bool,
     pub(crate) depth: u64,
     pub(crate) stored_at: u64,
     /// The users who were joined or invited when it was stored.
@@ -118,6 +120,10 @@ impl Rooms {
 
     pub(crate) fn of<'a>(&'a self, room: &'a str) -> impl DoubleEndedIterator<Item = &'a Event> {
         self.events.iter().filter(move |it| it.room == room)
+    }
+
+    pub(super) fn fill_gaps(&mut self, room: &str) {
+        self.events.iter_mut().filter(|it| it.room == room).for_each(|it| it.is_unfetched = false);
     }
 
     pub(crate) fn find(&self, id: &str) -> Option<&Event> {
