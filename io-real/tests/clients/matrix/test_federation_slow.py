@@ -100,10 +100,20 @@ def test_both_sides_agree_after_each_party_was_killed(tmp_path):
             here = [it["body"]["text"] for it in site.entries("team", current=True) if not it.get("erased")]
             return [by_author(here), by_author(shown(bob, there))]
 
-        with contextlib.suppress(AssertionError):
-            wait_until("both sides have everything", lambda: sides() == [expected, expected])
-        assert sides() == [expected, expected]
+        assert read_until_settled(sides, [expected, expected]) == [expected, expected]
         assert min(map(len, expected.values())) > 20
+
+
+def read_until_settled(read, expected):
+    """Reads for as long as the result changes, because a slow homeserver has a backlog of minutes."""
+    last, changed_at = read(), time.monotonic()
+    while last != expected and time.monotonic() < changed_at + PATIENCE:
+        # Each read takes the homeserver's time.
+        time.sleep(5)
+        current = read()
+        if current != last:
+            last, changed_at = current, time.monotonic()
+    return last
 
 
 def kill_each_party(site):
