@@ -5,6 +5,7 @@
 //!
 //! Invariant: events are handled one at a time, and one counts as seen only when its effect is committed or refused.
 
+pub(crate) mod backfill;
 pub(crate) mod commands;
 pub(crate) mod late_events;
 pub(crate) mod late_redactions;
@@ -63,6 +64,11 @@ async fn advance(cx: &Context) -> Result<Next> {
     anchors::note_read(cx, &page);
 
     let late = late_events::find(cx, &page).await?;
+    if let Some(deadline) = backfill::pending_until(cx, &late) {
+        cx.wait(deadline).await;
+        return Ok(Next::Continue);
+    }
+
     let mut in_order = Vec::from_iter(page.events.iter().map(Option::as_ref));
     for LateEvent { event, before } in late.iter().rev() {
         // An older database lacks the trace of an event that has an entry.

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use self::mappings::Mapping;
 use crate::failure::{Failure, Result};
+use crate::inbound::backfill::Backfill;
 use crate::inbound::{late_events, late_redactions, pacing, queue};
 use crate::outbound::mentions::Readers;
 use crate::output::{Direction, LinkStatus, Output, Report};
@@ -150,6 +151,7 @@ pub(crate) struct Link {
     /// The authors whose refused messages have had a notice lately, with its time.
     pub(crate) refused_authors: RefCell<BTreeMap<String, u64>>,
     pub(crate) owed: RefCell<owed::Progress>,
+    pub(crate) backfill: RefCell<Option<Backfill>>,
     pub(crate) late_events: RefCell<late_events::Search>,
     pub(crate) late_redactions: RefCell<late_redactions::Search>,
     health: RefCell<[Health; 2]>,
@@ -217,6 +219,7 @@ impl Link {
         self.survey.take();
         self.readers.take();
         self.owed.take();
+        self.backfill.take();
         self.late_events.take();
         self.late_redactions.take();
         self.health.take();

@@ -28,7 +28,7 @@ impl Scenario {
     fn recent_event(&mut self, room: usize, fits: impl Fn(&Event) -> bool) -> Option<Event> {
         let id = self.matrix_room(room);
         let events = Vec::from_iter(
-            self.homeserver.rooms.of(&id).filter(|it| it.is_visible() && !it.is_unfetched && fits(it)),
+            self.homeserver.rooms.of(&id).filter(|it| it.is_visible() && it.is_fetched() && fits(it)),
         );
         self.ledger.recent(&events).cloned()
     }
@@ -151,12 +151,14 @@ impl Scenario {
         }
     }
 
-    /// After an outage, a server sends only its last message.
+    /// After an outage, a server sends only its last message. The homeserver fetches the others from the newest on.
     fn leave_gap(&mut self, room: usize, user: &str) {
-        let content = text(&self.draft(room, user, false));
-        let message = Event::new(&self.matrix_room(room), user, MESSAGE, content);
         self.ledger.count("gaps in the timeline");
-        self.send(Event { is_late: true, is_within_reach: true, is_unfetched: true, ..message });
+        for reads_until_fetched in [2, 1] {
+            let content = text(&self.draft(room, user, false));
+            let message = Event::new(&self.matrix_room(room), user, MESSAGE, content);
+            self.send(Event { is_late: true, is_within_reach: true, reads_until_fetched, ..message });
+        }
         self.post(room, user, None, false);
     }
 

@@ -105,7 +105,7 @@ impl Homeserver {
             Request::Event { event, .. } => self
                 .rooms
                 .of(room)
-                .find(|it| it.id == *event && !it.is_unfetched)
+                .find(|it| it.id == *event && it.is_fetched())
                 .map(Event::json)
                 .ok_or(NOT_FOUND),
             _ => Ok(self.rooms.all_state(room).map(Event::json).collect()),
@@ -129,8 +129,7 @@ impl Homeserver {
 
     /// The timeline is in the order of depth, so a late event can be behind a token.
     fn page(&self, room: &str, from: Option<String>, is_backward: bool, limit: usize) -> Value {
-        let events =
-            self.rooms.events.iter().enumerate().filter(|it| it.1.room == room && !it.1.is_unfetched);
+        let events = self.rooms.events.iter().enumerate().filter(|it| it.1.room == room && it.1.is_fetched());
         let mut timeline = Vec::from_iter(events.map(|(at, it)| (format!("{:06}-{at:06}", it.depth), it)));
         timeline.sort_by(|a, b| a.0.cmp(&b.0));
         if is_backward {

@@ -218,7 +218,7 @@ impl Homeserver {
         }
         for at in self.queued..self.rooms.events.len() {
             ledger.notes.push(format!("Matrix has {}", self.rooms.events[at].json()));
-            if !self.rooms.events[at].is_unfetched {
+            if self.rooms.events[at].is_fetched() {
                 self.unsent.push_back(at);
             }
         }

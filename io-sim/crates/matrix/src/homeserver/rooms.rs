@@ -36,8 +36,8 @@ pub(crate) struct Event {
     /// It is late, and the bridge can find it without a transaction.
     pub(crate) is_within_reach: bool,
     pub(crate) is_transaction_lost: bool,
-    /// It is in a gap of the timeline, so the homeserver has it only once a client reads backward.
-    pub(crate) is_unfetched: bool,
+    /// It is in a gap of the timeline, so the homeserver has it only after this many backward reads.
+    pub(crate) reads_until_fetched: u8,
     pub(crate) depth: u64,
     pub(crate) stored_at: u64,
     /// The users who were joined or invited when it was stored.
@@ -60,6 +60,10 @@ impl Event {
     pub(crate) fn relation(&self, kind: &str) -> Option<&str> {
         let relation = &self.content["m.relates_to"];
         relation["event_id"].as_str().filter(|_| relation["rel_type"] == kind)
+    }
+
+    pub(crate) fn is_fetched(&self) -> bool {
+        self.reads_until_fetched == 0
     }
 
     pub(crate) fn is_visible(&self) -> bool {
@@ -123,7 +127,9 @@ impl Rooms {
     }
 
     pub(super) fn fill_gaps(&mut self, room: &str) {
-        self.events.iter_mut().filter(|it| it.room == room).for_each(|it| it.is_unfetched = false);
+        for event in self.events.iter_mut().filter(|it| it.room == room) {
+            event.reads_until_fetched = event.reads_until_fetched.saturating_sub(1);
+        }
     }
 
     pub(crate) fn find(&self, id: &str) -> Option<&Event> {

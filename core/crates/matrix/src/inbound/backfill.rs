@@ -1,0 +1,43 @@
+//! The wait for a homeserver that is filling a gap in its timeline.
+//!
+//! It fetches the newest part first, and may fetch the rest in the background. Events that it has fetched get no transaction.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::late_events::LateEvent;
+use super::queue;
+use crate::links::Context;
+
+#[derive(Debug)]
+pub(crate) struct Backfill {
+    /// The first event that has looked fetched.
+    witness: String,
+    /// How many such events the last search has found.
+    count: usize,
+    /// The gap counts as filled if that number is still the same then.
+    stable_at: u64,
+    gives_up_at: u64,
+}
+
+/// Takes the result of a search. Returns when to repeat it, if earlier events may still appear.
+pub(super) fn pending_until(cx: &Context, late: &[LateEvent]) -> Option<u64> {
+    let is_announced = |id: &str| queue::position(cx, id).is_some();
+    let fetched = Vec::from_iter(late.iter().map(|it| &it.event.id).filter(|id| !is_announced(id)));
+    let stable_at = cx.now() + cx.timing.probe;
+
+    let mut backfill = cx.link.backfill.borrow_mut();
+    // A restore of the homeserver can lose the witness.
+    let is_stale = |it: &Backfill| it.gives_up_at + cx.timing.scan < cx.now();
+    backfill.take_if(|it| is_announced(&it.witness) || cx.has_seen(&it.witness) || is_stale(it));
+    if let Some(witness) = fetched.first().filter(|_| backfill.is_none()) {
+        let gives_up_at = cx.now() + cx.timing.scan;
+        *backfill = Some(Backfill { witness: String::clone(witness), count: 0, stable_at, gives_up_at });
+    }
+
+    let backfill = backfill.as_mut()?;
+    if core::mem::replace(&mut backfill.count, fetched.len()) != fetched.len() {
+        backfill.stable_at = stable_at;
+    }
+    Some(backfill.stable_at.min(backfill.gives_up_at)).filter(|at| cx.now() < *at)
+}
