@@ -167,7 +167,7 @@ fn select(cx: &Context, newest_first: Vec<Event>, page: &Timeline) -> Vec<LateEv
         match index_in_page(&event.id) {
             Some(index) => before = index + 1,
             None if is_due && is_new(cx, &event) && !is_outdated(cx, &event) => {
-                late.push(LateEvent { event, before })
+                late.push(LateEvent { event, before });
             }
             None => {}
         }
