@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::chat::number;
 use crate::failure::Code;
-use crate::inbound::late_events;
+use crate::inbound::search_schedule;
 use crate::matrix::Request;
 use crate::output::Direction;
 use crate::scheduler::{NEVER, Task};
@@ -73,7 +73,7 @@ pub(crate) async fn probe_homeserver(port: Port) {
             // It may return with older members, and without some transactions.
             for link in port.links.borrow().values() {
                 link.compare_at.set(0);
-                late_events::search_soon(link);
+                search_schedule::search_soon(link);
             }
         }
         let pause = result.as_ref().err().map_or(0, |it| it.retry_after_ms).max(port.timing.probe);

@@ -274,6 +274,26 @@ mod tests {
     }
 
     #[test]
+    fn after_a_fork_the_later_entry_must_follow_the_one_that_has_returned() {
+        let mut checker = Webhooks::default();
+        let entry = |seq| ("room".to_owned(), 1, seq);
+        let owed = [(entry(1), 1), (entry(2), 2)];
+
+        checker.received("b", &entry(2), 2, true).unwrap();
+        checker.requests_at_forks.push(checker.requests);
+        checker.received("a", &entry(1), 1, true).unwrap();
+        assert!(checker.check(&owed).unwrap_err().what.contains("was sent before"));
+
+        checker.received("b", &entry(2), 2, true).unwrap();
+        assert_eq!(checker.check(&owed), Ok(()));
+    }
+
+    #[test]
+    fn without_a_fork_a_repeat_does_not_excuse_a_wrong_order() {
+        assert!(verdict(&[("b", 2, true), ("a", 1, true), ("b", 2, true)]).contains("was sent before"));
+    }
+
+    #[test]
     fn only_an_edge_that_is_behind_may_send_erased_text() {
         let (mut checker, entry) = (Webhooks::default(), ("room".to_owned(), 1, 1));
         assert_eq!(checker.check_text(&entry, 0, 7), Ok(()));

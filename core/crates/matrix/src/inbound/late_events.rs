@@ -9,32 +9,16 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::queue;
+use super::search_schedule::{self, Outcome, REACH_MAX, REACH_MIN};
 use crate::failure::Result;
-use crate::links::{Context, Link};
+use crate::links::Context;
 use crate::matrix::Timeline;
 use crate::matrix::event::Event;
 use crate::recovery::resumption::is_outdated;
 
-/// The fewest and the most events that a routine search reads. The latter limits every search.
-const REACH_MIN: usize = 100;
-const REACH_MAX: usize = 1_000;
 /// A server's last handled event is usually among the first few before its new one.
 const FIRST_PAGE: usize = 10;
 const LATER_PAGE: usize = 100;
-/// The homeserver may ask other servers for an earlier page. Without a limit, a dead one would block the link.
-const ATTEMPTS_MAX: u32 = 3;
-
-#[derive(Debug, Default)]
-pub(crate) struct Search {
-    /// When the next routine search is due.
-    due_at: u64,
-    /// The number of events before the position in which the homeserver may be filling a gap, and until when.
-    unsettled: usize,
-    settles_at: u64,
-    failures: u32,
-    /// No search begins until then, because the last attempts have failed.
-    paused_until: u64,
-}
 
 /// An event that a page lacks.
 #[derive(Debug)]
@@ -52,16 +36,6 @@ struct Scope {
     events: usize,
 }
 
-/// Has the link search before it reads on, because a transaction may be lost.
-pub(crate) fn search_soon(link: &Link) {
-    link.late_events.borrow_mut().due_at = 0;
-}
-
-pub(super) fn due_at(cx: &Context) -> u64 {
-    let search = cx.link.late_events.borrow();
-    search.due_at.max(search.paused_until)
-}
-
 /// Returns the late events just before the link's position, oldest first.
 pub(crate) async fn find_recent(cx: &Context) -> Result<Vec<Event>> {
     let position = cx.record().token.clone();
@@ -71,61 +45,27 @@ pub(crate) async fn find_recent(cx: &Context) -> Result<Vec<Event>> {
 
 /// Returns the late events to handle with a page that has just been read, oldest first.
 pub(super) async fn find(cx: &Context, page: &Timeline) -> Result<Vec<LateEvent>> {
-    let is_routine = cx.now() >= due_at(cx);
-    let mut scope = Scope { servers: servers_with_news(cx, page), events: page.events.len() };
-    let has_news = !scope.servers.is_empty();
-    {
-        let mut search = cx.link.late_events.borrow_mut();
-        if is_routine {
-            scope.events += search.unsettled.max(REACH_MIN);
-            search.due_at =
-                cx.now() + if cx.now() < search.settles_at { cx.timing.scan } else { cx.timing.compare };
-        }
-        if search.unsettled > 0 {
-            search.unsettled = REACH_MAX.min(search.unsettled + page.events.len());
-        }
-        if cx.now() < search.paused_until || !(is_routine || has_news) {
-            return Ok(Vec::new());
-        }
-    }
+    let servers = servers_with_news(cx, page);
+    let has_news = !servers.is_empty();
+    let Some(reach) = search_schedule::begin(cx, page.events.len(), has_news) else { return Ok(Vec::new()) };
 
     // Only a page that spans a gap makes the homeserver fill it at once.
     let end = page.end.clone().or_else(|| cx.record().token.clone());
-    let events = match read_backward(cx, end, scope).await {
+    let events = match read_backward(cx, end, Scope { servers, events: reach }).await {
         Ok(events) => events,
-        Err(_) if has_failed_too_often(cx) => return Ok(Vec::new()),
+        Err(_) if search_schedule::has_failed_too_often(cx) => return Ok(Vec::new()),
         Err(failure) => return Err(failure),
     };
-    let count = events.len();
-    let late = select(cx, events, page);
 
-    let mut search = cx.link.late_events.borrow_mut();
-    search.failures = 0;
-    if has_news || !late.is_empty() {
-        search.unsettled = search.unsettled.max(count);
-        search.settles_at = cx.now() + cx.timing.scan;
-        // The search is due until all that it finds has been handled.
-        search.due_at = if late.is_empty() { search.due_at.min(search.settles_at) } else { 0 };
-    } else if cx.now() >= search.settles_at {
-        search.unsettled = 0;
-    }
+    let events_read = events.len();
+    let late = select(cx, events, page);
+    search_schedule::finish(cx, &Outcome { events_read, has_news, has_found: !late.is_empty() });
     Ok(late)
 }
 
 fn servers_with_news(cx: &Context, page: &Timeline) -> BTreeSet<String> {
     let in_page = page.events.iter().flatten().filter(|it| is_new(cx, it)).map(|it| it.server().into());
     in_page.chain(queue::first_servers(cx)).filter(|it| *it != cx.names.server).collect()
-}
-
-/// Counts a failure, after which the search is due again.
-fn has_failed_too_often(cx: &Context) -> bool {
-    let mut search = cx.link.late_events.borrow_mut();
-    search.due_at = 0;
-    search.failures = (search.failures + 1) % ATTEMPTS_MAX;
-    if search.failures == 0 {
-        search.paused_until = cx.now() + cx.timing.compare;
-    }
-    search.failures == 0
 }
 
 /// Returns the events before a position, newest first.

@@ -14,6 +14,7 @@ pub(crate) mod messages;
 pub(crate) mod pacing;
 pub(crate) mod queue;
 pub(crate) mod refusals;
+pub(crate) mod search_schedule;
 pub(crate) mod upgrades;
 
 use alloc::vec::Vec;
@@ -104,7 +105,7 @@ async fn advance(cx: &Context) -> Result<Next> {
     handle_announced(cx, announced, |_, _| true).await?;
     queue::drop_expired(cx);
     upgrades::redact_strays(cx).await?;
-    let wake_at = pacing::release(cx).await?.min(cx.now() + cx.timing.scan).min(late_events::due_at(cx));
+    let wake_at = pacing::release(cx).await?.min(cx.now() + cx.timing.scan).min(search_schedule::due_at(cx));
     Ok(if cx.forget_seen() { Next::Wait(wake_at) } else { Next::Continue })
 }
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use self::mappings::Mapping;
 use crate::failure::{Failure, Result};
 use crate::inbound::backfill::Backfill;
-use crate::inbound::{late_events, late_redactions, pacing, queue};
+use crate::inbound::{late_redactions, pacing, queue, search_schedule};
 use crate::outbound::mentions::Readers;
 use crate::output::{Direction, LinkStatus, Output, Report};
 use crate::owed::gaps::Gap;
@@ -152,7 +152,7 @@ pub(crate) struct Link {
     pub(crate) refused_authors: RefCell<BTreeMap<String, u64>>,
     pub(crate) owed: RefCell<owed::Progress>,
     pub(crate) backfill: RefCell<Option<Backfill>>,
-    pub(crate) late_events: RefCell<late_events::Search>,
+    pub(crate) search_schedule: RefCell<search_schedule::SearchSchedule>,
     pub(crate) late_redactions: RefCell<late_redactions::Search>,
     health: RefCell<[Health; 2]>,
     last_error: RefCell<Option<Failure>>,
@@ -220,7 +220,7 @@ impl Link {
         self.readers.take();
         self.owed.take();
         self.backfill.take();
-        self.late_events.take();
+        self.search_schedule.take();
         self.late_redactions.take();
         self.health.take();
         self.last_error.take();

@@ -13,6 +13,7 @@ use crate::links::{Context, Link};
 use crate::matrix::event::Event;
 use crate::matrix::{REDACTION_EVENT, Request};
 use crate::output::Direction;
+use crate::recovery::registry;
 use crate::scheduler::NEVER;
 use crate::shared::Shared;
 
@@ -135,7 +136,14 @@ pub(crate) fn failure(shared: &Shared, link: &Link) -> Option<Failure> {
 /// Fails while an ending link must stay in its Matrix rooms.
 pub(crate) async fn settle(cx: &Context) -> Result {
     retry(cx).await?;
-    failure(cx, &cx.link).filter(|_| !is_abandoned(cx)).map_or(Ok(()), Err)
+    if is_abandoned(cx) {
+        return Ok(());
+    }
+    failure(cx, &cx.link).map_or(Ok(()), Err)?;
+
+    // A new database would take a listed redaction for due, and the bot cannot check it once it has left.
+    let has_owed = cx.table::<u64>("counts").get(OWED).is_some();
+    if has_owed { registry::flush(cx).await } else { Ok(()) }
 }
 
 pub(super) fn is_abandoned(cx: &Context) -> bool {

@@ -120,6 +120,9 @@ pub(crate) struct Registry {
     /// The list that this process has last written.
     written: Option<List>,
     failure: Option<Failure>,
+    /// The attempts to write the list that this process has begun and ended.
+    begun: u64,
+    ended: u64,
     /// The tasks to wake after the next attempt to write the list.
     waiting: BTreeSet<Task>,
     /// An earlier release has made links, which it has not listed.
@@ -194,11 +197,25 @@ pub(crate) async fn wait(port: &Port, link: Option<&Link>) -> Result {
     Ok(())
 }
 
+/// Waits until the homeserver's pages are no older than the database is now.
+pub(crate) async fn flush(port: &Port) -> Result {
+    pages::mark_all_changed(port);
+    let next_attempt = port.registry.borrow().begun + 1;
+    while port.registry.borrow().ended < next_attempt {
+        port.registry.borrow_mut().waiting.insert(port.task);
+        port.wake(Task::Registry);
+        port.wait(NEVER).await;
+    }
+    port.registry.borrow().failure.clone().map_or(Ok(()), Err)
+}
+
 pub(crate) async fn maintain(port: Port) {
     let writer = port.random();
     let mut failures = 0_u32;
     loop {
+        port.registry.borrow_mut().begun += 1;
         let result = synchronize(&port, writer).await;
+        port.registry.borrow_mut().ended += 1;
         port.registry.borrow_mut().failure = result.clone().err();
         let waiting = core::mem::take(&mut port.registry.borrow_mut().waiting);
         waiting.into_iter().for_each(|task| port.wake(task));
