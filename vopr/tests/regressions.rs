@@ -126,7 +126,6 @@ fn matrix_seeds_that_once_failed_pass() {
         (180_001_000_891, "a repeat of a delivered event reaches a room that an upgrade has replaced"),
         (180_022_022_977, "an entry of a restored history expires before the bridge returns"),
         (180_033_100_225, "a crash undoes an event's mapping, and a restore loses its entry"),
-        (180_045_020_049, "the database is lost just after the bot has left a room with finished redactions"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }

@@ -14,6 +14,8 @@ mod obstacles;
 mod older;
 mod rest;
 mod scenario;
+#[cfg(test)]
+mod scripted;
 mod writes;
 
 use io_sim::application::Application;

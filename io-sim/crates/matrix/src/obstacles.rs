@@ -11,7 +11,7 @@ use crate::scenario::Scenario;
 
 /// The user whom some scenarios delete after their last action.
 pub(crate) const DELETED_USER: &str = CHAT_USERS[1];
-const BOT_LEVEL: i64 = 75;
+pub(crate) const BOT_LEVEL: i64 = 75;
 
 #[derive(Debug, Default)]
 pub(crate) struct Obstacles {
@@ -70,7 +70,7 @@ impl Scenario {
     }
 
     /// Sets the bot's level, and the level for sending a redaction, in the existing Matrix rooms.
-    fn set_power(&mut self, bot: i64, to_redact: Option<i64>) {
+    pub(crate) fn set_power(&mut self, bot: i64, to_redact: Option<i64>) {
         let rooms = &mut self.homeserver.rooms;
         for room in self.matrix_rooms[LOBBY].iter().filter(|_| self.adopts) {
             let mut levels = rooms.content(room, LEVELS, "");

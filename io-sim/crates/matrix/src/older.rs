@@ -15,7 +15,7 @@ const SHARES: [(OlderStore, u64); 2] = [(OlderStore::Bridge, 35), (OlderStore::H
 const LOST: u64 = 40;
 
 #[derive(Debug)]
-enum Snapshot {
+pub(crate) enum Snapshot {
     Bridge(Rows),
     Homeserver(Box<Database>),
 }
@@ -86,7 +86,7 @@ impl Scenario {
         !is_linking && self.host.link_records().into_iter().all(is_listed)
     }
 
-    fn copy(&mut self, store: OlderStore) -> Snapshot {
+    pub(crate) fn copy(&mut self, store: OlderStore) -> Snapshot {
         self.ledger.notes.push(format!("a store is copied: {store:?}"));
         match store {
             OlderStore::Bridge if self.ledger.chance(LOST) => Snapshot::Bridge(Rows::new()),
@@ -95,7 +95,7 @@ impl Scenario {
         }
     }
 
-    fn put_back(&mut self, snapshot: Snapshot, cluster: &mut dyn Network) {
+    pub(crate) fn put_back(&mut self, snapshot: Snapshot, cluster: &mut dyn Network) {
         let fault = match &snapshot {
             Snapshot::Bridge(rows) if rows.is_empty() => "lost databases",
             Snapshot::Bridge(_) => "older databases",

@@ -63,13 +63,13 @@ pub(crate) struct Scenario {
     pub(crate) phase: Phase,
     pub(crate) audits: [Audit; 3],
     /// The time of the next action, or the deadline of a calm phase.
-    due: u64,
+    pub(crate) due: u64,
     /// The longest pause between two actions that race.
     pause_max: u64,
     pace: Pace,
     polls_at: u64,
     orders_at: u64,
-    actions_left: u32,
+    pub(crate) actions_left: u32,
     rest: Rest,
 }
 

@@ -9,7 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::queue;
-use super::search_schedule::{self, Outcome, REACH_MAX, REACH_MIN};
+use super::search_schedule::{self, Outcome, REACH_MAX, REACH_MIN, Reach};
 use crate::failure::Result;
 use crate::links::Context;
 use crate::matrix::Timeline;
@@ -26,40 +26,57 @@ pub(super) struct LateEvent {
     pub(super) event: Event,
     /// The index of the page's event that follows it.
     pub(super) before: usize,
+    /// It is the oldest event that a search can reach, so earlier ones are probably missed.
+    pub(super) is_at_limit: bool,
 }
 
-/// What a search reads at least.
+/// The events before a position.
 #[derive(Debug, Default)]
-struct Scope {
-    /// Back to the last handled event of each.
-    servers: BTreeSet<String>,
-    events: usize,
+struct Earlier {
+    newest_first: Vec<Event>,
+    /// The search has reached its limit.
+    is_cut_short: bool,
 }
 
 /// Returns the late events just before the link's position, oldest first.
 pub(crate) async fn find_recent(cx: &Context) -> Result<Vec<Event>> {
     let position = cx.record().token.clone();
-    let events = read_backward(cx, position, Scope { events: REACH_MIN, ..Scope::default() }).await?;
-    Ok(select(cx, events, &Timeline::default()).into_iter().map(|it| it.event).collect())
+    let reach = Reach { events: REACH_MIN, back_to: None };
+    let earlier = read_backward(cx, position, reach, BTreeSet::new()).await?;
+    Ok(select(cx, &earlier, &Timeline::default()).into_iter().map(|it| it.event).collect())
 }
 
 /// Returns the late events to handle with a page that has just been read, oldest first.
 pub(super) async fn find(cx: &Context, page: &Timeline) -> Result<Vec<LateEvent>> {
     let servers = servers_with_news(cx, page);
     let has_news = !servers.is_empty();
-    let Some(reach) = search_schedule::begin(cx, page.events.len(), has_news) else { return Ok(Vec::new()) };
+    let is_routine = cx.now() >= search_schedule::due_at(cx);
+    if !is_routine && !has_news {
+        return Ok(Vec::new());
+    }
+    if search_schedule::is_paused(cx) {
+        search_schedule::skip(cx);
+        return Ok(Vec::new());
+    }
 
+    let mut reach = if is_routine { search_schedule::begin_routine(cx) } else { Reach::default() };
+    reach.events += page.events.len();
     // Only a page that spans a gap makes the homeserver fill it at once.
     let end = page.end.clone().or_else(|| cx.record().token.clone());
-    let events = match read_backward(cx, end, Scope { servers, events: reach }).await {
-        Ok(events) => events,
-        Err(_) if search_schedule::has_failed_too_often(cx) => return Ok(Vec::new()),
+    let earlier = match read_backward(cx, end, reach, servers).await {
+        Ok(earlier) => earlier,
+        // Local events need not wait, and the next routine search reaches as far.
+        Err(_) if !has_news => return Ok(Vec::new()),
+        Err(_) if search_schedule::has_failed_too_often(cx) => {
+            search_schedule::skip(cx);
+            return Ok(Vec::new());
+        }
         Err(failure) => return Err(failure),
     };
 
-    let events_read = events.len();
-    let late = select(cx, events, page);
-    search_schedule::finish(cx, &Outcome { events_read, has_news, has_found: !late.is_empty() });
+    let late = select(cx, &earlier, page);
+    let outcome = Outcome { read: &earlier.newest_first, is_routine, has_news, has_found: !late.is_empty() };
+    search_schedule::finish(cx, &outcome);
     Ok(late)
 }
 
@@ -68,51 +85,72 @@ fn servers_with_news(cx: &Context, page: &Timeline) -> BTreeSet<String> {
     in_page.chain(queue::first_servers(cx)).filter(|it| *it != cx.names.server).collect()
 }
 
-/// Returns the events before a position, newest first.
-async fn read_backward(cx: &Context, mut position: Option<String>, mut scope: Scope) -> Result<Vec<Event>> {
-    let mut events = Vec::new();
+/// Reads as far as `reach`, and back to the last handled event of each server.
+async fn read_backward(
+    cx: &Context,
+    mut position: Option<String>,
+    mut reach: Reach,
+    mut servers: BTreeSet<String>,
+) -> Result<Earlier> {
+    let mut earlier = Earlier::default();
     let mut count = 0;
 
     while let Some(from) = position {
-        let limit = if count == 0 { LATER_PAGE.min(scope.events + FIRST_PAGE) } else { LATER_PAGE };
+        let limit = if count == 0 { LATER_PAGE.min(reach.events + FIRST_PAGE) } else { LATER_PAGE };
         let page = cx.earlier_events(&cx.matrix_room(), from, limit).await?;
         count += limit;
 
         let has_left_link = page.events.iter().flatten().all(|it| is_outdated(cx, it));
         for event in page.events.into_iter().flatten() {
             if cx.has_seen(&event.id) {
-                scope.servers.remove(event.server());
+                servers.remove(event.server());
             }
-            events.push(event);
+            reach.back_to.take_if(|it| *it == event.id);
+            earlier.newest_first.push(event);
         }
 
-        let is_enough = count >= REACH_MAX || (count >= scope.events && scope.servers.is_empty());
-        position = page.end.filter(|_| !has_left_link && !is_enough);
+        let is_enough = count >= reach.events && reach.back_to.is_none() && servers.is_empty();
+        earlier.is_cut_short = count >= REACH_MAX && page.end.is_some();
+        position = page.end.filter(|_| !has_left_link && !is_enough && !earlier.is_cut_short);
     }
-    Ok(events)
+    Ok(earlier)
 }
 
 /// Picks the events that are still to be handled and that the page lacks.
-fn select(cx: &Context, newest_first: Vec<Event>, page: &Timeline) -> Vec<LateEvent> {
-    let index_in_page =
-        |id: &str| page.events.iter().position(|it| it.as_ref().is_some_and(|it| it.id == id));
+fn select(cx: &Context, earlier: &Earlier, page: &Timeline) -> Vec<LateEvent> {
     let mut late = Vec::new();
     let mut before = 0;
 
-    // What precedes every known event may be older than the link, whatever its sender's clock showed.
-    let is_known = |it: &Event| cx.has_seen(&it.id) || index_in_page(&it.id).is_some();
-    for event in newest_first.into_iter().rev().skip_while(|it| !is_known(it)) {
+    let oldest_first = earlier.newest_first.iter().rev().enumerate();
+    for (rank, event) in oldest_first.skip(count_before_link(cx, earlier, page)) {
         // A repeated state event could undo a later decision, so it counts only once it is announced.
         let is_due = event.state_key().is_none() || queue::position(cx, &event.id).is_some();
-        match index_in_page(&event.id) {
+        match index_in(page, event) {
             Some(index) => before = index + 1,
-            None if is_due && is_new(cx, &event) && !is_outdated(cx, &event) => {
-                late.push(LateEvent { event, before });
+            None if is_due && is_new(cx, event) && !is_outdated(cx, event) => {
+                let is_at_limit = earlier.is_cut_short && rank == 0;
+                late.push(LateEvent { event: event.clone(), before, is_at_limit });
             }
             None => {}
         }
     }
     late
+}
+
+/// How many of the oldest events may precede the link. One sender's clock proves nothing, because it may be ahead.
+fn count_before_link(cx: &Context, earlier: &Earlier, page: &Timeline) -> usize {
+    let since = cx.record().since_event;
+    if earlier.is_cut_short && earlier.newest_first.iter().all(|it| it.time() >= since) {
+        return 0;
+    }
+
+    let is_forgotten = |it: &Event| it.time() >= since && is_outdated(cx, it);
+    let is_known = |it: &Event| cx.has_seen(&it.id) || is_forgotten(it) || index_in(page, it).is_some();
+    earlier.newest_first.iter().rev().take_while(|it| !is_known(it)).count()
+}
+
+fn index_in(page: &Timeline, event: &Event) -> Option<usize> {
+    page.events.iter().position(|it| it.as_ref().is_some_and(|it| it.id == event.id))
 }
 
 /// Whether it comes from another server, and is still to be handled.

@@ -70,8 +70,12 @@ async fn advance(cx: &Context) -> Result<Next> {
         return Ok(Next::Continue);
     }
 
+    if late.iter().any(|it| it.is_at_limit) {
+        cx.add_chat_notice("Some Matrix messages have arrived too late to be copied to this room.");
+    }
+
     let mut in_order = Vec::from_iter(page.events.iter().map(Option::as_ref));
-    for LateEvent { event, before } in late.iter().rev() {
+    for LateEvent { event, before, .. } in late.iter().rev() {
         // An older database lacks the trace of an event that has an entry.
         if events::is_unaccounted(cx, event) {
             cx.mark_seen(&event.id);

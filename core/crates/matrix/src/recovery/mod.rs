@@ -10,11 +10,12 @@ pub(crate) mod resumption;
 pub(crate) mod unplaced;
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{Code, Failure, Result, unless_refused};
-use crate::inbound::late_events;
+use crate::inbound::{late_events, search_schedule};
 use crate::links::{Context, Ending, Next};
 use crate::matrix::state::RoomState;
 use crate::matrix::{Request, Timeline};
@@ -155,7 +156,7 @@ async fn advance(cx: &Context, survey: &mut Survey) -> Result {
             if page.events.iter().flatten().any(|it| events::is_unaccounted(cx, it)) {
                 cx.update(|it| it.recovery.is_database_behind = true);
             } else if !survey.turn_page(cx, page) {
-                end_detection(cx, survey).await;
+                end_detection(cx, survey).await?;
             }
         }
         Stage::Matching => {
@@ -179,20 +180,25 @@ async fn advance(cx: &Context, survey: &mut Survey) -> Result {
 }
 
 /// Follows a detection that has found nothing to rebuild after the link's position.
-async fn end_detection(cx: &Context, survey: &mut Survey) {
+async fn end_detection(cx: &Context, survey: &mut Survey) -> Result {
     if cx.record().recovery.is_homeserver_behind {
-        return survey.begin(cx, Stage::Resumption);
+        survey.begin(cx, Stage::Resumption);
+        return Ok(());
     }
 
     if cx.record().ending.is_none() && !survey.is_room_gone {
-        // A copy of the database can lack only a late event. A failure is not repeated, because a dead server may cause it.
-        let late = late_events::find_recent(cx).await;
-        if late.iter().flatten().any(|it| events::is_unaccounted(cx, it)) {
+        // A copy of the database can lack only a late event.
+        let late = match late_events::find_recent(cx).await {
+            Err(_) if search_schedule::has_failed_too_often(cx) => Vec::new(),
+            late => late?,
+        };
+        if late.iter().any(|it| events::is_unaccounted(cx, it)) {
             cx.update(|it| it.recovery.is_database_behind = true);
         }
     }
     let is_behind = cx.record().recovery.is_database_behind;
     survey.begin(cx, if is_behind { Stage::Matching } else { Stage::Done });
+    Ok(())
 }
 
 /// Returns to the current Matrix room, if the bot has been removed and invited again.

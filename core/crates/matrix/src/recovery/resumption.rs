@@ -74,7 +74,11 @@ async fn erase_if_removed(cx: &Context, event: &Event) -> Result {
         return Ok(());
     }
 
-    messages::erase_as_bridge(cx, seq).await.map(drop)
+    match messages::erase_as_bridge(cx, seq).await {
+        // The entry has gone with its room, and the link can end only after this pass.
+        Err(failure) if failure.is_room_gone() => Ok(()),
+        result => result.map(drop),
+    }
 }
 
 /// Whether it is older than the link, or than the list of handled events.

@@ -20,7 +20,7 @@ impl Scenario {
         self.ledger.recent(&Vec::from_iter(entries.map(|it| number(&it["seq"]))))
     }
 
-    pub(super) fn publish(&mut self, room: usize, user: &str, parent: u64) {
+    pub(crate) fn publish(&mut self, room: usize, user: &str, parent: u64) {
         let text = self.draft(room, user, false);
         let body = if self.ledger.chance(20) { json!(text) } else { json!({"text": text, "ratio": 1.5}) };
         self.write(room, Some(user), "publish", json!({"body": body, "parent": parent}));

@@ -37,7 +37,7 @@ impl Scenario {
         }
     }
 
-    fn draft(&mut self, room: usize, author: &str, is_edit: bool) -> String {
+    pub(crate) fn draft(&mut self, room: usize, author: &str, is_edit: bool) -> String {
         self.ledger.draft(Draft {
             room,
             author: author.into(),
@@ -56,11 +56,7 @@ impl Scenario {
                 self.ledger.relinked_at.push(self.ledger.now);
                 self.links[LOBBY] = LinkState::Wanted(0);
             }
-            (LinkState::Linked, 0) => {
-                self.ledger.count("unlinked or deleted rooms");
-                self.backend.write(self.ledger.now, None, "room_delete", json!({"room": ROOMS[LOBBY]}));
-                self.links[LOBBY] = LinkState::Deleted;
-            }
+            (LinkState::Linked, 0) => self.delete_open_room(),
             (LinkState::Linked, 1 | 2) if self.adopts && self.homeserver.is_up(self.ledger.now) => {
                 self.ledger.count("upgraded rooms");
                 let (old, new) = (self.matrix_room(LOBBY), self.create_matrix_room());
@@ -83,6 +79,12 @@ impl Scenario {
         }
         self.ledger.link_changes[LOBBY] += 1;
         self.homeserver.forget_limits();
+    }
+
+    pub(crate) fn delete_open_room(&mut self) {
+        self.ledger.count("unlinked or deleted rooms");
+        self.backend.write(self.ledger.now, None, "room_delete", json!({"room": ROOMS[LOBBY]}));
+        self.links[LOBBY] = LinkState::Deleted;
     }
 
     pub(crate) fn greet(&mut self) {

@@ -28,6 +28,8 @@ type Response = Result<String, Failure>;
 pub(crate) struct Homeserver {
     pub(crate) rooms: Rooms,
     pub(crate) is_faulty: bool,
+    /// A backward read waits for another server until the bridge gives up.
+    pub(crate) is_fetch_stalled: bool,
     pub(crate) names: BTreeMap<String, String>,
     /// The events that a restore has lost.
     pub(crate) lost: Vec<rooms::Event>,
@@ -88,6 +90,14 @@ pub(crate) struct Database {
 
 fn no_answer() -> Response {
     Err(Code::HomeserverUnavailable.failure("no answer"))
+}
+
+/// The room in which this request makes the homeserver fill gaps.
+fn searched_room(request: &Request) -> Option<&str> {
+    match request {
+        Request::Messages { room, from: Some(_), is_backward: true, .. } => Some(room),
+        _ => None,
+    }
 }
 
 fn needs_silent_server(request: &Request) -> bool {
@@ -171,6 +181,9 @@ impl Homeserver {
         let due = now + ledger.below(5);
         match if self.is_faulty { ledger.below(100) } else { 100 } {
             _ if !self.is_up(now) => self.responses.push((due, caller, no_answer())),
+            _ if self.is_fetch_stalled && searched_room(&request).is_some() => {
+                self.responses.push((now + TIMEOUT_MS, caller, no_answer()));
+            }
             0..20 if needs_silent_server(&request) && matches!(request, Request::Profile { .. }) => {
                 self.responses.push((due, caller, Ok("{}".into())));
             }
@@ -203,7 +216,7 @@ impl Homeserver {
         let now = ledger.now;
         self.rooms.now = now;
         for (_, caller, request) in Vec::from_iter(self.requests.extract_if(.., |it| it.0 <= now)) {
-            if let Request::Messages { room, from: Some(_), is_backward: true, .. } = &request {
+            if let Some(room) = searched_room(&request) {
                 self.rooms.fill_gaps(room);
             }
             let response = self.execute(&request);

@@ -1,0 +1,105 @@
+//! Deletions of a room at the worst moment of another accident.
+
+use io_sim::application::{Network, OlderStore};
+use serde_json::json;
+
+use super::{SENDER, Script, bridge_restarts, check, last_message_has_crossed, sender_joins_and_writes};
+use crate::actions::CHAT_USERS;
+use crate::homeserver::rooms::{Event, MESSAGE, REDACTION};
+use crate::host::{Rows, names};
+use crate::ledger::LOBBY;
+use crate::obstacles::BOT_LEVEL;
+use crate::older::Snapshot;
+
+fn the_room_is_deleted(script: &mut Script, _: &mut dyn Network) -> bool {
+    script.run.delete_open_room();
+    script.run.ledger.link_changes[LOBBY] += 1;
+    true
+}
+
+fn the_database_is_lost(script: &mut Script, cluster: &mut dyn Network) -> bool {
+    script.run.put_back(Snapshot::Bridge(Rows::new()), cluster);
+    true
+}
+
+#[test]
+fn a_link_ends_if_its_room_is_deleted_before_a_lost_redaction_is_repeated() {
+    fn the_sender_redacts_after_a_backup(script: &mut Script, _: &mut dyn Network) -> bool {
+        script.backup = Some(script.run.copy(OlderStore::Homeserver));
+        let content = json!({"redacts": script.last_event_of_sender().id});
+        let redaction = Event::new(&script.run.matrix_room(LOBBY), SENDER, REDACTION, content);
+        script.run.homeserver.rooms.store(redaction);
+        true
+    }
+
+    fn the_homeserver_is_restored_during_the_rebuild(script: &mut Script, cluster: &mut dyn Network) -> bool {
+        if !script.run.host.rows_of_links().iter().any(|it| it.contains("removed-in-matrix")) {
+            return false;
+        }
+
+        script.run.put_back(script.backup.take().expect("a step has made it"), cluster);
+        bridge_restarts(script, cluster) && the_room_is_deleted(script, cluster)
+    }
+
+    check(|seed, _| {
+        Script::begin(
+            seed,
+            &[
+                sender_joins_and_writes,
+                last_message_has_crossed,
+                the_database_is_lost,
+                the_sender_redacts_after_a_backup,
+                the_homeserver_is_restored_during_the_rebuild,
+            ],
+        )
+    });
+}
+
+#[test]
+fn a_link_ends_if_the_database_is_lost_just_after_its_refused_redactions_are_done() {
+    fn a_chat_user_writes(script: &mut Script, _: &mut dyn Network) -> bool {
+        script.run.publish(LOBBY, CHAT_USERS[0], 0);
+        true
+    }
+
+    fn redactions_are_refused_once_it_has_crossed(script: &mut Script, _: &mut dyn Network) -> bool {
+        let is_of_ghost = |it: &Event| it.kind == MESSAGE && it.sender != names().bot();
+        let has_crossed = script.run.homeserver.rooms.events.iter().any(is_of_ghost);
+        if has_crossed {
+            script.run.set_power(BOT_LEVEL, Some(100));
+        }
+        has_crossed
+    }
+
+    fn redactions_are_allowed_once_they_are_listed(script: &mut Script, _: &mut dyn Network) -> bool {
+        let is_listed = script.run.homeserver.list()["pages"]["count"] == 1;
+        if is_listed {
+            script.run.end_obstacles();
+        }
+        is_listed
+    }
+
+    fn the_database_is_lost_when_the_bot_leaves(script: &mut Script, cluster: &mut dyn Network) -> bool {
+        let room = script.run.matrix_room(LOBBY);
+        if script.run.homeserver.rooms.membership(&room, &names().bot()) != "leave" {
+            return false;
+        }
+
+        // Otherwise the homeserver would accept a repeated redaction by its transaction id.
+        script.run.homeserver.crash(&mut script.run.ledger);
+        the_database_is_lost(script, cluster)
+    }
+
+    check(|seed, _| {
+        Script::begin(
+            seed,
+            &[
+                a_chat_user_writes,
+                redactions_are_refused_once_it_has_crossed,
+                the_room_is_deleted,
+                redactions_are_allowed_once_they_are_listed,
+                the_database_is_lost_when_the_bot_leaves,
+            ],
+        )
+    });
+}
