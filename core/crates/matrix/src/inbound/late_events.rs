@@ -26,7 +26,7 @@ pub(super) struct LateEvent {
     pub(super) event: Event,
     /// The index of the page's event that follows it.
     pub(super) before: usize,
-    /// It is the oldest event that a search can reach, so earlier ones are probably missed.
+    /// No known event precedes it within the search's limit, so earlier ones are probably missed.
     pub(super) is_at_limit: bool,
 }
 
@@ -121,32 +121,41 @@ fn select(cx: &Context, earlier: &Earlier, page: &Timeline) -> Vec<LateEvent> {
     let mut late = Vec::new();
     let mut before = 0;
 
-    let oldest_first = earlier.newest_first.iter().rev().enumerate();
-    for (rank, event) in oldest_first.skip(count_before_link(cx, earlier, page)) {
-        // A repeated state event could undo a later decision, so it counts only once it is announced.
-        let is_due = event.state_key().is_none() || queue::position(cx, &event.id).is_some();
-        match index_in(page, event) {
-            Some(index) => before = index + 1,
-            None if is_due && is_new(cx, event) && !is_outdated(cx, event) => {
-                let is_at_limit = earlier.is_cut_short && rank == 0;
-                late.push(LateEvent { event: event.clone(), before, is_at_limit });
-            }
-            None => {}
+    // What precedes every known event may be older than the link, whatever its sender's clock showed.
+    let is_within_link = ends_within_link(cx, earlier);
+    let mut follows_known = false;
+
+    for event in earlier.newest_first.iter().rev() {
+        if let Some(index) = index_in(page, event) {
+            before = index + 1;
+            follows_known = true;
+        } else if was_handled(cx, event) {
+            follows_known = true;
+        } else if (follows_known || is_within_link) && is_due(cx, event) {
+            let is_at_limit = !follows_known && late.is_empty();
+            late.push(LateEvent { event: event.clone(), before, is_at_limit });
         }
     }
     late
 }
 
-/// How many of the oldest events may precede the link. One sender's clock proves nothing, because it may be ahead.
-fn count_before_link(cx: &Context, earlier: &Earlier, page: &Timeline) -> usize {
+/// Whether the search has reached its limit before the link's first event, which has exactly the time `since_event`.
+fn ends_within_link(cx: &Context, earlier: &Earlier) -> bool {
     let since = cx.record().since_event;
-    if earlier.is_cut_short && earlier.newest_first.iter().all(|it| it.time() >= since) {
-        return 0;
-    }
+    earlier.is_cut_short && since > 0 && earlier.newest_first.iter().all(|it| it.time() > since)
+}
 
-    let is_forgotten = |it: &Event| it.time() >= since && is_outdated(cx, it);
-    let is_known = |it: &Event| cx.has_seen(&it.id) || is_forgotten(it) || index_in(page, it).is_some();
-    earlier.newest_first.iter().rev().take_while(|it| !is_known(it)).count()
+/// It also knows most events that have left the list of handled ones. Only the homeserver's own clock is trusted.
+fn was_handled(cx: &Context, event: &Event) -> bool {
+    let has_local_proof = cx.names.is_local(&event.sender) && event.time() > cx.record().since_event;
+    cx.has_seen(&event.id)
+        || (is_outdated(cx, event) && (has_local_proof || cx.mapping_of(&event.id).is_some()))
+}
+
+/// A repeated state event could undo a later decision, so it counts only once it is announced.
+fn is_due(cx: &Context, event: &Event) -> bool {
+    let counts = event.state_key().is_none() || queue::position(cx, &event.id).is_some();
+    counts && is_new(cx, event) && !is_outdated(cx, event)
 }
 
 fn index_in(page: &Timeline, event: &Event) -> Option<usize> {

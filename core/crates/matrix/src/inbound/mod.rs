@@ -70,10 +70,6 @@ async fn advance(cx: &Context) -> Result<Next> {
         return Ok(Next::Continue);
     }
 
-    if late.iter().any(|it| it.is_at_limit) {
-        cx.add_chat_notice("Some Matrix messages have arrived too late to be copied to this room.");
-    }
-
     let mut in_order = Vec::from_iter(page.events.iter().map(Option::as_ref));
     for LateEvent { event, before, .. } in late.iter().rev() {
         // An older database lacks the trace of an event that has an entry.
@@ -98,6 +94,9 @@ async fn advance(cx: &Context) -> Result<Next> {
             return Ok(Next::Continue);
         }
         handle(cx, event).await?;
+        if late.first().is_some_and(|it| it.is_at_limit && it.event.id == event.id) {
+            cx.add_chat_notice("Some Matrix messages have arrived too late to be copied to this room.");
+        }
     }
     if page.end.is_some() {
         cx.update(|it| it.token.clone_from(&page.end));

@@ -112,8 +112,8 @@ pub(crate) async fn write_changed(port: &Port) -> Result<PageSummary> {
             unless_refused(port.execute(Request::set_note_page(number, &text)).await)?;
         }
 
-        // A link may have added to the page meanwhile.
-        if page(port, number) == due {
+        // A link may have added or finished a redaction meanwhile.
+        if prune(port, number) == due {
             port.registry.borrow_mut().pages.changed.remove(&number);
         }
     }
