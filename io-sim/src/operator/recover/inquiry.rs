@@ -146,7 +146,7 @@ impl WorldInquiry<'_, '_> {
             copies.push(UsableCopy { holder, history: world.history_at(file).number, view, head });
         }
 
-        if let Ok(Some(Survivor { view, head, .. })) = self.backup(shard) {
+        if let Ok(Some(Survivor { view, head: head @ 1.., .. })) = self.backup(shard) {
             let history = self.rescue.backup[&shard].history;
             copies.push(UsableCopy { holder: Holder::Backup, history, view, head });
         }

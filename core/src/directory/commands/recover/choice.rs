@@ -121,7 +121,8 @@ impl Situation<'_> {
             candidates.push(Candidate { location, of, survivor });
         }
 
-        let saved = inquiry.backup(of)?;
+        // A backup from before the shard's first entry cannot be forked, and would only hide a copy from before the split.
+        let saved = inquiry.backup(of)?.filter(|it| it.head > 0);
         candidates.extend(saved.map(|survivor| Candidate { location: Location::Backup, of, survivor }));
         Ok(candidates)
     }

@@ -66,9 +66,16 @@ fn a_standby_gets_no_vote_and_a_node_that_answers_comes_first() {
 fn a_backup_is_uploaded_before_the_order() {
     use RecoveryTask::{Await, OrderSingleShard, Report, Upload};
 
-    let plan = plan("0.1.2", Some(Survivor::default()), &[]).unwrap();
+    let plan = plan("0.1.2", Some(Survivor { head: 1, ..Survivor::default() }), &[]).unwrap();
     let tasks = Vec::from_iter(plan.tasks().into_iter().map(|(task, _)| task));
     assert_eq!(tasks, [Upload, OrderSingleShard, Await, Report]);
+}
+
+#[test]
+fn a_backup_without_entries_is_no_copy() {
+    let blank = Some(Survivor::default());
+    assert!(plan("0.1.3", blank, &[]).unwrap_err().cause.contains("--empty 1"));
+    assert!(plan("0.1.3", blank, &[FIRST_SHARD]).unwrap().shards[0].plan.restarts_empty());
 }
 
 #[test]
