@@ -81,9 +81,9 @@ impl Absences {
         }
     }
 
-    /// A device that could send has rejoined.
-    pub(crate) fn on_sent(&mut self, draft: usize, seq: u64) {
-        self.end(seq, |cause| matches!(cause, Cause::Store(next) if next <= draft));
+    /// A device that could send has rejoined. A repeated key returns an earlier entry, so its own position counts too.
+    pub(crate) fn on_sent(&mut self, draft: usize, seq: u64, read_up_to: u64) {
+        self.end(seq.max(read_up_to), |cause| matches!(cause, Cause::Store(next) if next <= draft));
     }
 
     /// Takes the store of a device that has the group's epoch.
@@ -133,9 +133,18 @@ mod tests {
     fn a_damaged_store_is_excused_until_the_device_has_sent_a_later_draft() {
         let mut absences = Absences::default();
         absences.on_damaged_store(5);
-        absences.on_sent(4, 10);
-        absences.on_sent(5, 20);
+        absences.on_sent(4, 10, 9);
+        absences.on_sent(5, 20, 19);
         assert!(absences.covers(Point { forks: 0, seq: 19 }));
         assert!(!absences.covers(Point { forks: 0, seq: 21 }));
+    }
+
+    #[test]
+    fn the_entry_of_a_repeated_key_does_not_date_the_return() {
+        let mut absences = Absences::default();
+        absences.on_damaged_store(5);
+        absences.on_sent(5, 10, 30);
+        assert!(absences.covers(Point { forks: 0, seq: 30 }));
+        assert!(!absences.covers(Point { forks: 0, seq: 31 }));
     }
 }

@@ -432,7 +432,11 @@ impl<S: Suite> Scenario<S> {
             (Some(Command::Send(draft)), Ok(position)) => {
                 self.ledger.check_parent(host, &draft)?;
                 let draft = self.ledger.on_sent(&draft, &position);
-                host.absences.on_sent(draft, number(&position["seq"]));
+                host.absences.on_sent(
+                    draft,
+                    number(&position["seq"]),
+                    number(&host.store.room_state()["seq"]),
+                );
             }
             (Some(Command::Revoke(device)), Ok(_)) => {
                 self.ledger.exclude(&device, Exclusion::FromDraft(next));
