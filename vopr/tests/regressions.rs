@@ -126,6 +126,8 @@ fn matrix_seeds_that_once_failed_pass() {
         (180_001_000_891, "a repeat of a delivered event reaches a room that an upgrade has replaced"),
         (180_022_022_977, "an entry of a restored history expires before the bridge returns"),
         (180_033_100_225, "a crash undoes an event's mapping, and a restore loses its entry"),
+        (132, "an older database and an older homeserver both lack the removal of a reaction"),
+        (473, "an erased entry has expired before a rebuild could map it"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }
@@ -157,6 +159,16 @@ fn a_redaction_that_a_rebuild_has_seen_and_a_restore_has_lost_still_erases_its_e
 #[test]
 fn a_webhook_may_precede_an_entry_that_a_restore_brings_back_from_retention() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_045_002_135).unwrap()), None);
+}
+
+#[test]
+fn a_rebuilt_bridge_does_not_repeat_an_expired_message_that_a_restored_homeserver_fetches_again() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_046_001_005).unwrap()), None);
+}
+
+#[test]
+fn a_recovery_does_not_fork_a_backup_without_entries() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_046_000_720).unwrap()), None);
 }
 
 #[test]

@@ -9,12 +9,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tigerchat_protocol::errors::ErrorCode;
 
-use crate::chat::{Commit, Entry, REACTION, unless_denied};
+use crate::chat::{Commit, Entry, unless_denied};
 use crate::failure::{Failure, Result};
 use crate::keys::Key;
 use crate::links::Context;
-use crate::links::mappings::Mapping;
+use crate::links::mappings::{Mapping, reaction_of};
 use crate::matrix::event::Event;
+use crate::outbound::erasures;
 use crate::store::{Table, ordered};
 
 const SENDERS_REMEMBERED: usize = 1_000;
@@ -64,16 +65,26 @@ pub(crate) fn is_ours(cx: &Context, entry: &Entry) -> bool {
 
 /// Takes one of the bridge's own messages, edits or reactions from the room's log.
 pub(crate) async fn recognize(cx: &Context, entry: &Entry) -> Result {
-    let is_removal = entry.kind == REACTION && entry.body()["remove"] == true;
     let key = Key::parse(&entry.key).expect("it is ours");
     let intent =
         intents(cx).get(&ordered(key.event)).filter(|it| it.time == key.time && it.refusal.is_none());
     if let Some(mapping) = intent.and_then(|it| it.mapping) {
         cx.add_mapping(entry.seq, Mapping { chain: entry.chain.clone(), ..mapping });
-    } else if cx.mapping(entry.seq).is_none() && !entry.erased && !is_removal {
+    } else if entry.is_withdrawal() {
+        redact_withdrawn(cx, entry, key).await?;
+    } else if cx.mapping(entry.seq).is_none() && !entry.erased {
         unless_denied(cx.command::<Value>(None, "erase", json!({"seq": entry.seq})).await)?;
     }
     Ok(())
+}
+
+/// Repeats the redaction of a reaction, if both the database and the homeserver may have lost it.
+async fn redact_withdrawn(cx: &Context, withdrawal: &Entry, key: Key) -> Result {
+    let reaction = reaction_of(&withdrawal.author, withdrawal.body()["emoji"].as_str().unwrap_or_default());
+    match cx.live_reaction(withdrawal.parent, reaction) {
+        Some(seq) if seq < withdrawal.seq && !has_intent(cx, key) => erasures::redact(cx, seq).await,
+        _ => Ok(()),
+    }
 }
 
 pub(crate) fn has_intent(cx: &Context, key: Key) -> bool {

@@ -89,6 +89,8 @@ async fn advance(cx: &Context) -> Result<Next> {
         if let Some(position) = queue::position(cx, &event.id) {
             // What its server has sent before it may be behind the position.
             handle_announced(cx, position, |id, server| server == event.server() && !is_in_page(id)).await?;
+        } else if events::may_have_expired(cx, event) && !cx.has_seen(&event.id) {
+            cx.mark_seen(&event.id);
         }
         if !cx.link.is_checked.get() {
             return Ok(Next::Continue);

@@ -12,7 +12,7 @@ use crate::failure::Result;
 use crate::inbound::refusals;
 use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
-use crate::owed::{files, redactions};
+use crate::owed::{files, gaps, redactions};
 
 /// The most reactions that `current` lists for a message.
 const REACTIONS_LISTED: usize = 32;
@@ -26,7 +26,11 @@ pub(crate) async fn carry(cx: &Context, erasure: &Entry) -> Result {
     match cx.entry(seq).await? {
         Some(erased) if erased.kind == REACTION => compare_reactions(cx, &erased).await,
         Some(erased) if erased.kind == SETTINGS => titles::erase(cx).await,
-        _ => Ok(()),
+        Some(_) => Ok(()),
+        None => {
+            gaps::note_unmapped_erasure(cx, seq);
+            Ok(())
+        }
     }
 }
 

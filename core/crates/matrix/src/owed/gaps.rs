@@ -48,6 +48,13 @@ pub(crate) fn note(cx: &Context, first: u64) {
     }
 }
 
+/// Takes an erased entry that has expired. If a rebuild could not map it, any of the unplaced events may show its text.
+pub(crate) fn note_unmapped_erasure(cx: &Context, seq: u64) {
+    if cx.mapping(seq).is_none() && unplaced::has_any(cx) {
+        cx.update(|it| it.gap.end = it.gap.end.max(seq + 1));
+    }
+}
+
 fn keeps_events_before(cx: &Context, end: u64) -> bool {
     let is_removed = |it: &Mapping| it.is_redacted || (cx.record().redacts_expired && cx.owns(it));
     let mut from = 0;

@@ -39,6 +39,16 @@ pub(crate) fn is_unaccounted(cx: &Context, event: &Event) -> bool {
     sending::has_mark(cx, event) && position >= first_unsent && !is_given_up
 }
 
+/// Whether another server's event may have crossed and expired before a rebuild. The rebuild misses it if a restored
+/// homeserver fetches it again only later.
+pub(crate) fn may_have_expired(cx: &Context, event: &Event) -> bool {
+    let expired_until = cx.record().recovery.expired_until;
+    expired_until > 0
+        && event.time() <= expired_until
+        && event.is_content()
+        && !cx.names.is_local(&event.sender)
+}
+
 /// Looks for what the link has sent, before a fork makes it give up its tag. Those events would then count as leftovers,
 /// although they may be the last copies of their entries.
 pub(crate) async fn account_for_sent(cx: &Context) -> Result {

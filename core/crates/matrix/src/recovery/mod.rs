@@ -31,6 +31,8 @@ pub(crate) struct Recovery {
     pub(crate) first_token: Option<String>,
     /// No earlier entry is sent, because a rebuild has found this entry in Matrix.
     pub(crate) last_sent: u64,
+    /// A rebuild could not tell whether events up to this time had crossed, because their entries had expired.
+    pub(crate) expired_until: u64,
     pub(crate) is_database_behind: bool,
     pub(crate) is_homeserver_behind: bool,
 }
@@ -170,7 +172,7 @@ async fn advance(cx: &Context, survey: &mut Survey) -> Result {
             let page = read_page(cx, survey).await?;
             resumption::pass_page(cx, survey, &page).await?;
             if !survey.turn_page(cx, page) {
-                finish(cx);
+                finish(cx, survey);
                 survey.stage = Stage::Done;
             }
         }
@@ -231,10 +233,11 @@ async fn read_page(cx: &Context, survey: &Survey) -> Result<Timeline> {
     }
 }
 
-fn finish(cx: &Context) {
+fn finish(cx: &Context, survey: &Survey) {
     if cx.record().recovery.is_database_behind {
         // The homeserver may remember transactions whose events have been redacted since.
         position::change_tag(cx);
+        cx.update(|it| it.recovery.expired_until = it.recovery.expired_until.max(survey.expired_until));
     }
     cx.update(|it| {
         it.has_missed = true;

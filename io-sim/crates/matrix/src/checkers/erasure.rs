@@ -83,7 +83,10 @@ pub(super) fn check_expired(end: &End<'_>) -> Verdict<u64> {
             let verdict = require(NAME, copies.visible_events() == 0, || {
                 format!("the expired draft {at} is still in Matrix: {copies:?}")
             });
-            end.excuse(verdict, || end.loss(at))?;
+            let is_shown_as_gap = !is_deleted && gaps.contains(ROOMS[draft.room]);
+            end.excuse(verdict, || {
+                end.loss(at).or_else(|| end.unmapped_erasure(at).filter(|_| is_shown_as_gap))
+            })?;
         }
     }
 

@@ -52,6 +52,12 @@ impl End<'_> {
         (written <= number(&oldest["time"]) / 1_000_000).then_some("matrix-expired-at-rebuild")
     }
 
+    /// Whether a Matrix user's entry had expired when a rebuild looked for it, so that nothing names its event.
+    pub(super) fn unmapped_erasure(&self, at: usize) -> Option<&'static str> {
+        let is_before_rebuild = at < self.run.ledger.drafts_before_rebuild;
+        self.expiry_at_rebuild(at).filter(|_| is_before_rebuild).and(Some("matrix-erasure-unmapped"))
+    }
+
     /// Whether a restore of the homeserver has lost a Matrix user's redaction of this event.
     pub(super) fn has_lost_redaction(&self, event: &Event) -> bool {
         let mut lost = self.run.homeserver.lost.iter().filter(|it| it.content["redacts"] == event.id);
