@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 # They need a healthy cluster with a directory, in which ada has published to `general`.
 SUCCEEDING = """
-    status; shards; members; capacity; rooms; connections; config show; config import; tenant list
+    status; shards; members; capacity; rooms; connections; config show; config import; tenant list; reconcile
     drain NODE; undrain NODE; wait; rebalance --pause; transfer-leader; rebalance --resume
     tail general --no-follow; disconnect bob; revoke bob; retention show; erase --room general --seq 1; webhooks list
     shard add; shard remove 3; tenant create acme; tenant update acme; node add NODE; node rotate-key operator
@@ -14,6 +14,8 @@ SUCCEEDING = """
 # Such a cluster refuses these, with this error.
 REFUSED = {
     "recover": "17031",
+    "region status": "16025",
+    "attachments check": "18017",
     "replace NODE": "16027",
     "standby --replica 9": "16027",
     "promote --replica 9": "16027",
