@@ -106,11 +106,12 @@ test("a message that is sent during a failover appears once", async () => {
 
 test("the outbox works after its database was deleted and one opening has failed", async () => {
   await ada.evaluate(async () => {
-    await new Promise((resolve) => (indexedDB.deleteDatabase("tigerchat-outbox:ada").onsuccess = resolve));
+    // This comes first, because a delayed write of a view can open the database again during the deletion.
     indexedDB.open = () => {
       Reflect.deleteProperty(indexedDB, "open");
       throw new Error("injected");
     };
+    await new Promise((resolve) => (indexedDB.deleteDatabase("tigerchat-outbox:ada").onsuccess = resolve));
   });
   // The reconnect reads the store.
   await disconnect(ada);
