@@ -167,6 +167,11 @@ fn a_rebuilt_bridge_does_not_repeat_an_expired_message_that_a_restored_homeserve
 }
 
 #[test]
+fn an_edit_is_erased_if_a_restored_homeserver_has_lost_its_redaction_by_a_moderator() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_046_200_217).unwrap()), None);
+}
+
+#[test]
 fn a_recovery_does_not_fork_a_backup_without_entries() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_046_000_720).unwrap()), None);
 }

@@ -25,6 +25,8 @@ pub(crate) struct Write {
     pub(crate) forks: usize,
     /// Null unless it was acknowledged.
     pub(crate) result: Value,
+    /// The cluster has denied an attempt for good.
+    pub(crate) is_refused: bool,
 }
 
 #[derive(Debug, Default)]
@@ -85,10 +87,12 @@ impl Writes {
             draft: draft_in_body(&params["body"]),
             forks,
             result: Value::Null,
+            is_refused: false,
         });
         if let Some(result) = reply.get(method) {
             write.result = result.clone();
         }
+        write.is_refused |= reply["error"]["temporary"] == false;
     }
 
     /// Takes any command of the bridge, with its reply.

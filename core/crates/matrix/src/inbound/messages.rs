@@ -203,12 +203,13 @@ async fn erase_removed(cx: &Context, seq: u64, mapping: &Mapping) -> Result<bool
         return Ok(false);
     }
 
-    erase_as_bridge(cx, seq).await
+    erase_as(cx, None, seq).await
 }
 
-/// Erases the entry of an event that was redacted in Matrix. Returns whether the cluster has agreed.
-pub(crate) async fn erase_as_bridge(cx: &Context, seq: u64) -> Result<bool> {
-    let erasure = unless_denied(cx.command::<Value>(None, "erase", json!({"seq": seq})).await)?;
+/// Erases the entry of an event that was redacted in Matrix, as a user or as the bridge. Returns whether the cluster
+/// has agreed.
+pub(crate) async fn erase_as(cx: &Context, user: Option<&str>, seq: u64) -> Result<bool> {
+    let erasure = unless_denied(cx.command::<Value>(user, "erase", json!({"seq": seq})).await)?;
     Ok(erasure.inspect(|_| cx.retire(seq, true)).is_some())
 }
 

@@ -37,9 +37,9 @@ pub(super) fn was_redacted(cx: &Context, event: &str) -> bool {
     cx.table::<bool>("redactions").get(event).is_some()
 }
 
-/// Whether the link has seen that a Matrix user had redacted this event.
-pub(super) fn was_removed_in_matrix(cx: &Context, event: &str) -> bool {
-    cx.table::<bool>("removed-in-matrix").get(event).is_some()
+/// The Matrix user who had redacted this event when the link saw it.
+pub(super) fn remover_in_matrix(cx: &Context, event: &str) -> Option<String> {
+    cx.table("removed-in-matrix").get(event)
 }
 
 /// Takes an event that is about to be carried or matched. If it is redacted already, it must not return with a restore.
@@ -48,7 +48,7 @@ pub(crate) fn note_handled(cx: &Context, event: &Event) {
 
     cx.table("redactions").put(&event.id, &true);
     if !cx.names.is_ours(remover) {
-        cx.table("removed-in-matrix").put(&event.id, &true);
+        cx.table("removed-in-matrix").put(&event.id, &String::from(remover));
     }
 }
 

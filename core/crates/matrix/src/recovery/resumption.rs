@@ -64,17 +64,19 @@ fn is_redaction_lost(cx: &Context, event: &Event) -> bool {
     was_redacted || anchors::was_redacted(cx, &event.id)
 }
 
-/// Erases the entry of a Matrix user's event whose redaction the homeserver has lost before it could cross.
+/// Erases an event's entry if the homeserver has lost a Matrix user's redaction before it could cross.
 async fn erase_if_removed(cx: &Context, event: &Event) -> Result {
     let Some((seq, mapping)) = cx.mapping_of(&event.id) else { return Ok(()) };
     let is_replaced =
         mapping.kind == REACTION && cx.live_reaction(mapping.parent, mapping.reaction) != Some(seq);
     let is_in_force = !is_replaced && cx.record().ending.is_none();
-    if !is_in_force || cx.names.is_ours(&event.sender) || !anchors::was_removed_in_matrix(cx, &event.id) {
+    let Some(remover) = anchors::remover_in_matrix(cx, &event.id).filter(|_| is_in_force) else {
         return Ok(());
-    }
+    };
 
-    match messages::erase_as_bridge(cx, seq).await {
+    // The cluster judges who may erase a TigerChat user's entry.
+    let user = cx.names.is_ours(&event.sender).then_some(remover.as_str());
+    match messages::erase_as(cx, user, seq).await {
         // The entry has gone with its room, and the link can end only after this pass.
         Err(failure) if failure.is_room_gone() => Ok(()),
         result => result.map(drop),

@@ -10,7 +10,7 @@ use crate::scenario::Scenario;
 const FILE_BYTES: u64 = 5;
 
 impl Scenario {
-    fn write(&mut self, room: usize, user: Option<&str>, method: &str, mut members: Value) {
+    pub(crate) fn write(&mut self, room: usize, user: Option<&str>, method: &str, mut members: Value) {
         members["room"] = ROOMS[room].into();
         self.backend.write(self.ledger.now, user, method, members);
     }

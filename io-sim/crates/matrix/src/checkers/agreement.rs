@@ -70,7 +70,8 @@ fn is_excused(end: &End<'_>, room: usize, event: &Event, message: &Value) -> boo
     let is_skipped =
         end.run.ledger.reports.iter().any(|it| matches!(it, Report::Skipped(seq, _) if is_child(seq)));
     let refused = rooms.events.iter().filter(|it| it.kind == REDACTION && end.was_refused(it));
-    let mut targets = refused.filter_map(|it| rooms.find(it.content["redacts"].as_str()?));
+    let repeated = rooms.events.iter().filter(|it| end.has_refused_lost_redaction(room, it));
+    let mut targets = refused.filter_map(|it| rooms.find(it.content["redacts"].as_str()?)).chain(repeated);
     is_skipped
         || targets.any(|it| parts(end, event).iter().any(|id| it.content["m.relates_to"]["event_id"] == *id))
 }

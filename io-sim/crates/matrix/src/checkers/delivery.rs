@@ -67,7 +67,9 @@ fn has_arrived(end: &End<'_>, at: usize) -> Option<bool> {
 
     if !draft.is_from_matrix {
         // A Matrix moderator without a role can redact it there.
-        let is_shown = copies.events.iter().any(|it| it.redacted_by.as_ref() != Some(&bot));
+        let is_shown = (copies.events.iter()).any(|it| {
+            it.redacted_by.as_ref() != Some(&bot) || end.has_refused_lost_redaction(draft.room, it)
+        });
         // The moderators of an existing Matrix room can silence a ghost.
         let is_of_draft = |seq: &u64| copies.entries.iter().any(|it| number(&it.1["seq"]) == *seq);
         let is_skipped =

@@ -64,6 +64,14 @@ impl End<'_> {
         lost.any(|it| it.sender == ADMIN || MATRIX_USERS.contains(&it.sender.as_str()))
     }
 
+    /// Whether the cluster has refused to erase the entry of a ghost's event whose redaction was lost.
+    pub(super) fn has_refused_lost_redaction(&self, room: usize, event: &Event) -> bool {
+        let seq = number(&event.content["tigerchat.entry"]["seq"]);
+        let mut erasures =
+            self.run.ledger.writes.of_room(room).filter(|it| it.is_erasure && it.target == seq);
+        self.has_lost_redaction(event) && erasures.any(|it| it.is_refused)
+    }
+
     /// Whether a rebuild has carried a Matrix user's draft that the cluster had refused or lost. It counts the exception.
     pub(super) fn was_retried(&self, at: usize, event: &Event) -> bool {
         let ledger = &self.run.ledger;

@@ -243,6 +243,12 @@ impl Homeserver {
         due.filter(|it| it.1.0 == start).map(|(_, (_, id), response)| (id, response)).collect()
     }
 
+    /// Counts all stored events as announced.
+    #[cfg(test)]
+    pub(crate) fn skip_transactions(&mut self) {
+        self.queued = self.rooms.events.len();
+    }
+
     /// It is sent again until it is acknowledged.
     pub(crate) fn transaction(&self, now: u64) -> Vec<String> {
         let count = if now >= self.sends_at.max(self.up_at) { 8 } else { 0 };

@@ -3,22 +3,19 @@
 use io_sim::application::{Network, OlderStore};
 use serde_json::json;
 
-use super::{SENDER, Script, bridge_restarts, check, last_message_has_crossed, sender_joins_and_writes};
+use super::{
+    SENDER, Script, check, last_message_has_crossed, sender_joins_and_writes, the_database_is_lost,
+    the_homeserver_is_restored_during_the_rebuild,
+};
 use crate::actions::CHAT_USERS;
 use crate::homeserver::rooms::{Event, MESSAGE, REDACTION};
-use crate::host::{Rows, names};
+use crate::host::names;
 use crate::ledger::LOBBY;
 use crate::obstacles::BOT_LEVEL;
-use crate::older::Snapshot;
 
 fn the_room_is_deleted(script: &mut Script, _: &mut dyn Network) -> bool {
     script.run.delete_open_room();
     script.run.ledger.link_changes[LOBBY] += 1;
-    true
-}
-
-fn the_database_is_lost(script: &mut Script, cluster: &mut dyn Network) -> bool {
-    script.run.put_back(Snapshot::Bridge(Rows::new()), cluster);
     true
 }
 
@@ -32,13 +29,8 @@ fn a_link_ends_if_its_room_is_deleted_before_a_lost_redaction_is_repeated() {
         true
     }
 
-    fn the_homeserver_is_restored_during_the_rebuild(script: &mut Script, cluster: &mut dyn Network) -> bool {
-        if !script.run.host.rows_of_links().iter().any(|it| it.contains("removed-in-matrix")) {
-            return false;
-        }
-
-        script.run.put_back(script.backup.take().expect("a step has made it"), cluster);
-        bridge_restarts(script, cluster) && the_room_is_deleted(script, cluster)
+    fn the_room_is_deleted_at_the_restore(script: &mut Script, cluster: &mut dyn Network) -> bool {
+        the_homeserver_is_restored_during_the_rebuild(script, cluster) && the_room_is_deleted(script, cluster)
     }
 
     check(|seed, _| {
@@ -49,7 +41,7 @@ fn a_link_ends_if_its_room_is_deleted_before_a_lost_redaction_is_repeated() {
                 last_message_has_crossed,
                 the_database_is_lost,
                 the_sender_redacts_after_a_backup,
-                the_homeserver_is_restored_during_the_rebuild,
+                the_room_is_deleted_at_the_restore,
             ],
         )
     });

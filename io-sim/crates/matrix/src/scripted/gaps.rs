@@ -4,6 +4,7 @@ use io_sim::application::Network;
 
 use super::{
     SENDER, Script, Step, bridge_restarts, check, last_message_has_crossed, sender_joins_and_writes,
+    sender_writes,
 };
 use crate::homeserver::rooms::Event;
 use crate::ledger::LOBBY;
@@ -26,11 +27,6 @@ fn other_events_are_missed<const COUNT: usize>(script: &mut Script, _: &mut dyn 
     for _ in 0..COUNT {
         hide(script, Event { kind: "m.call.candidates", ..script.message("") });
     }
-    true
-}
-
-fn sender_writes(script: &mut Script, _: &mut dyn Network) -> bool {
-    script.post();
     true
 }
 

@@ -2,8 +2,10 @@
 //!
 //! Invariant: they end with the same healing, audit and checkers as a random scenario.
 
+mod before_link;
 mod endings;
 mod gaps;
+mod lost_redactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -15,6 +17,7 @@ use serde_json::json;
 
 use crate::actions::MATRIX_USERS;
 use crate::homeserver::rooms::{Event, MESSAGE};
+use crate::host::Rows;
 use crate::ledger::LOBBY;
 use crate::older::Snapshot;
 use crate::scenario::{Phase, Scenario};
@@ -36,10 +39,14 @@ struct Script {
 
 impl Script {
     /// The open room links to an existing Matrix room, and nothing expires.
-    fn begin(seed: u64, steps: &'static [Step]) -> Box<dyn Application> {
+    fn new(seed: u64, steps: &'static [Step]) -> Self {
         let mut runs = (0..).map(|offset| Scenario::new(seed ^ offset, &BTreeSet::new()));
         let run = runs.find(|it| it.adopts && !it.ledger.has_retention).expect("there are many seeds");
-        Box::new(Self { run, backup: None, steps, step_began_at: 0 })
+        Self { run, backup: None, steps, step_began_at: 0 }
+    }
+
+    fn begin(seed: u64, steps: &'static [Step]) -> Box<dyn Application> {
+        Box::new(Self::new(seed, steps))
     }
 
     fn take_step(&mut self, cluster: &mut dyn Network) {
@@ -124,6 +131,11 @@ fn sender_joins_and_writes(script: &mut Script, _: &mut dyn Network) -> bool {
     true
 }
 
+fn sender_writes(script: &mut Script, _: &mut dyn Network) -> bool {
+    script.post();
+    true
+}
+
 fn last_message_has_crossed(script: &mut Script, _: &mut dyn Network) -> bool {
     !script.run.host.entries_of(&script.last_event_of_sender().id).is_empty()
 }
@@ -132,4 +144,19 @@ fn bridge_restarts(script: &mut Script, cluster: &mut dyn Network) -> bool {
     let run = &mut script.run;
     run.host.put_back(run.host.rows(), cluster, &mut run.ledger);
     true
+}
+
+fn the_database_is_lost(script: &mut Script, cluster: &mut dyn Network) -> bool {
+    script.run.put_back(Snapshot::Bridge(Rows::new()), cluster);
+    true
+}
+
+/// Waits until the rebuild has seen an event that a Matrix user has redacted.
+fn the_homeserver_is_restored_during_the_rebuild(script: &mut Script, cluster: &mut dyn Network) -> bool {
+    if !script.run.host.rows_of_links().iter().any(|it| it.contains("removed-in-matrix")) {
+        return false;
+    }
+
+    script.run.put_back(script.backup.take().expect("a step has made it"), cluster);
+    bridge_restarts(script, cluster)
 }
