@@ -147,7 +147,9 @@ fn ends_within_link(cx: &Context, earlier: &Earlier) -> bool {
 
 /// It also knows most events that have left the list of handled ones. Only the homeserver's own clock is trusted.
 fn was_handled(cx: &Context, event: &Event) -> bool {
-    let has_local_proof = cx.names.is_local(&event.sender) && event.time() > cx.record().since_event;
+    let since = cx.record().since_event;
+    let is_first_notice = event.sender == cx.names.bot() && event.time() == since;
+    let has_local_proof = is_first_notice || (cx.names.is_local(&event.sender) && event.time() > since);
     cx.has_seen(&event.id)
         || (is_outdated(cx, event) && (has_local_proof || cx.mapping_of(&event.id).is_some()))
 }

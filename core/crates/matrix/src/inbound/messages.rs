@@ -210,7 +210,9 @@ async fn erase_removed(cx: &Context, seq: u64, mapping: &Mapping) -> Result<bool
 /// has agreed.
 pub(crate) async fn erase_as(cx: &Context, user: Option<&str>, seq: u64) -> Result<bool> {
     let erasure = unless_denied(cx.command::<Value>(user, "erase", json!({"seq": seq})).await)?;
-    Ok(erasure.inspect(|_| cx.retire(seq, true)).is_some())
+
+    // A ghost's message can have more events than the redacted one. The erasure's entry redacts them all.
+    Ok(erasure.inspect(|_| cx.retire(seq, user.is_none())).is_some())
 }
 
 pub(super) async fn name(cx: &Context, event: &Event) -> Result {

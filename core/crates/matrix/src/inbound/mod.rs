@@ -28,7 +28,7 @@ use crate::matrix::{LEVELS_EVENT, MEMBER_EVENT, MESSAGE_EVENT, NAME_EVENT, REACT
 use crate::outbound::{mentions, sending};
 use crate::output::{Direction, Report};
 use crate::owed::{accounts, redactions};
-use crate::recovery::{anchors, events};
+use crate::recovery::{anchors, events, unplaced};
 use crate::remote::files;
 use crate::scheduler::NEVER;
 use crate::text::POLL_EVENTS;
@@ -90,6 +90,7 @@ async fn advance(cx: &Context) -> Result<Next> {
             // What its server has sent before it may be behind the position.
             handle_announced(cx, position, |id, server| server == event.server() && !is_in_page(id)).await?;
         } else if events::may_have_expired(cx, event) && !cx.has_seen(&event.id) {
+            unplaced::note_late(cx, event);
             cx.mark_seen(&event.id);
         }
         if !cx.link.is_checked.get() {

@@ -32,6 +32,12 @@ impl Gap {
         self.end > self.settled || self.redacting > 0
     }
 
+    /// Takes a new erasure. An earlier decision of the operator does not cover it.
+    fn open_for(&mut self, seq: u64) {
+        self.end = self.end.max(seq + 1);
+        self.settled = self.settled.min(seq);
+    }
+
     /// A restore of the cluster brings back the entries from `first` on, or uses their numbers again.
     pub(crate) fn limit(&mut self, first: u64) {
         self.end = self.end.min(first);
@@ -51,7 +57,7 @@ pub(crate) fn note(cx: &Context, first: u64) {
 /// Takes an erased entry that has expired. If a rebuild could not map it, any of the unplaced events may show its text.
 pub(crate) fn note_unmapped_erasure(cx: &Context, seq: u64) {
     if cx.mapping(seq).is_none() && unplaced::has_any(cx) {
-        cx.update(|it| it.gap.end = it.gap.end.max(seq + 1));
+        cx.update(|it| it.gap.open_for(seq));
     }
 }
 
@@ -110,4 +116,19 @@ pub(crate) async fn redact_page(cx: &Context) -> Result {
 /// Whether an ending link must stay in its Matrix rooms.
 pub(crate) fn holds_link(cx: &Context) -> bool {
     cx.record().gap.is_due() && !redactions::is_abandoned(cx)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_erasure_within_a_settled_gap_opens_it_again() {
+        let mut gap = Gap { end: 51, settled: 51, redacting: 0 };
+        assert!(!gap.is_due());
+
+        gap.open_for(20);
+        assert!(gap.is_due());
+        assert_eq!((gap.end, gap.redacting), (51, 0));
+    }
 }

@@ -39,7 +39,7 @@ pub(super) fn was_redacted(cx: &Context, event: &str) -> bool {
 
 /// The Matrix user who had redacted this event when the link saw it.
 pub(super) fn remover_in_matrix(cx: &Context, event: &str) -> Option<String> {
-    cx.table("removed-in-matrix").get(event)
+    cx.table("removers").get(event)
 }
 
 /// Takes an event that is about to be carried or matched. If it is redacted already, it must not return with a restore.
@@ -48,7 +48,7 @@ pub(crate) fn note_handled(cx: &Context, event: &Event) {
 
     cx.table("redactions").put(&event.id, &true);
     if !cx.names.is_ours(remover) {
-        cx.table("removed-in-matrix").put(&event.id, &String::from(remover));
+        cx.table("removers").put(&event.id, &String::from(remover));
     }
 }
 

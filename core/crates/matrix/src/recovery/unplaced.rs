@@ -43,20 +43,25 @@ pub(super) fn note(cx: &Context, survey: &Survey, event: &Event) {
 
     let may_have_crossed =
         survey.is_room_gone || (cx.record().since_event..=survey.expired_until).contains(&event.time());
-    if !may_have_crossed
-        || !event.is_content()
-        || event.redacted_by().is_some()
-        || cx.mapping_of(&event.id).is_some()
-    {
+    if may_have_crossed {
+        list(cx, survey.matrix_room(cx), event);
+    }
+}
+
+/// Takes an event that may have crossed and expired, and that the homeserver has shown only after the rebuild.
+pub(crate) fn note_late(cx: &Context, event: &Event) {
+    if event.time() >= cx.record().since_event {
+        list(cx, cx.matrix_room(), event);
+    }
+}
+
+fn list(cx: &Context, room: String, event: &Event) {
+    if !event.is_content() || event.redacted_by().is_some() || cx.mapping_of(&event.id).is_some() {
         return;
     }
 
-    let row = Unplaced {
-        room: survey.matrix_room(cx),
-        event: event.id.clone(),
-        sender: event.sender.clone(),
-        time: Some(event.time()),
-    };
+    let row =
+        Unplaced { room, event: event.id.clone(), sender: event.sender.clone(), time: Some(event.time()) };
     of_user(cx, &event.sender).put(&event.id, &row);
     users::note(cx, &event.sender);
 }

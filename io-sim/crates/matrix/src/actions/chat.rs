@@ -26,6 +26,11 @@ impl Scenario {
         self.write(room, Some(user), "publish", json!({"body": body, "parent": parent}));
     }
 
+    pub(crate) fn upload(&mut self, room: usize, user: &str) {
+        let upload = json!({"room": ROOMS[room], "size": FILE_BYTES, "sha256": "0".repeat(64)});
+        self.backend.call(self.ledger.now, Some(user), "upload", upload);
+    }
+
     /// Publishes the files that a user has just uploaded, before the store's sweep takes them for unused.
     pub(crate) fn publish_files(&mut self, upload: &Value) {
         let room = ROOMS.iter().position(|it| upload["upload"]["room"] == *it).expect("it has one");
@@ -73,8 +78,7 @@ impl Scenario {
             }
             (71..77, _) => {
                 for _ in 0..=self.ledger.below(3) {
-                    let upload = json!({"room": ROOMS[room], "size": FILE_BYTES, "sha256": "0".repeat(64)});
-                    self.backend.call(self.ledger.now, Some(user), "upload", upload);
+                    self.upload(room, user);
                 }
             }
             _ => self.publish(room, user, 0),

@@ -4,8 +4,9 @@ use io_sim::application::Network;
 
 use super::{
     SENDER, Script, Step, bridge_restarts, check, last_message_has_crossed, sender_joins_and_writes,
-    sender_writes,
+    sender_writes, the_database_is_lost,
 };
+use crate::actions::CHAT_USERS;
 use crate::homeserver::rooms::Event;
 use crate::ledger::LOBBY;
 
@@ -113,4 +114,35 @@ fn the_newest_part_of_a_gap_beyond_the_limit_crosses_with_a_notice() {
         the_room_has_a_notice,
     ];
     check(|seed, _| Script::begin(seed, STEPS));
+}
+
+#[test]
+fn a_message_that_is_fetched_after_a_rebuild_and_may_have_expired_is_listed_for_deletions() {
+    fn earlier_entries_expire(script: &mut Script, _: &mut dyn Network) -> bool {
+        if script.run.backend.is_idle() {
+            script.run.publish(LOBBY, CHAT_USERS[0], 0);
+        }
+        script.run.backend.logs[LOBBY].len() > 20
+    }
+
+    fn late_messages_are_listed(script: &mut Script, _: &mut dyn Network) -> bool {
+        let rows = script.run.host.rows_of_links();
+        let is_listed = |id: &str| rows.iter().any(|it| it.contains("/unplaced/") && it.ends_with(id));
+        script.run.homeserver.rooms.events.iter().filter(|it| it.is_late).all(|it| is_listed(&it.id))
+    }
+
+    const STEPS: &[Step] = &[
+        sender_joins_and_writes,
+        last_message_has_crossed,
+        messages_are_missed,
+        earlier_entries_expire,
+        searches_have_settled,
+        the_database_is_lost,
+        searches_have_settled,
+        sender_writes,
+        last_message_has_crossed,
+        the_gap_can_be_filled,
+        late_messages_are_listed,
+    ];
+    check(|seed, _| Box::new(Script::with_retention(seed, STEPS, true)));
 }

@@ -30,6 +30,14 @@ fn a_chat_user_writes<const ROOM: usize>(script: &mut Script, _: &mut dyn Networ
     true
 }
 
+/// The scenario publishes them in one message.
+fn a_chat_user_uploads_two_files(script: &mut Script, _: &mut dyn Network) -> bool {
+    for _ in 0..2 {
+        script.run.upload(TEAM, CHAT_USERS[0]);
+    }
+    true
+}
+
 fn the_user_edits<const ROOM: usize>(script: &mut Script, _: &mut dyn Network) -> bool {
     let text = script.run.draft(ROOM, CHAT_USERS[0], true);
     let edit = json!({"seq": last_seq(script), "body": {"text": text}});
@@ -79,6 +87,27 @@ fn the_entry_is_erased_if_the_moderator_has_the_right() {
                 the_homeserver_is_restored_during_the_rebuild,
                 the_bot_has_repeated_the_redaction,
                 an_erasure_was_committed::<TEAM, true>,
+            ],
+        )
+    });
+}
+
+#[test]
+fn the_redaction_of_a_second_file_removes_the_whole_message() {
+    fn the_first_event_is_redacted(script: &mut Script, _: &mut dyn Network) -> bool {
+        events_of_ghosts(script).all(|it| !it.is_visible())
+    }
+
+    check(|seed, _| {
+        Script::begin(
+            seed,
+            &[
+                a_chat_user_uploads_two_files,
+                events_have_crossed::<2>,
+                the_database_is_lost,
+                the_moderator_redacts_after_a_backup,
+                the_homeserver_is_restored_during_the_rebuild,
+                the_first_event_is_redacted,
             ],
         )
     });

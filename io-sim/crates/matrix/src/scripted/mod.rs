@@ -40,8 +40,14 @@ struct Script {
 impl Script {
     /// The open room links to an existing Matrix room, and nothing expires.
     fn new(seed: u64, steps: &'static [Step]) -> Self {
+        Self::with_retention(seed, steps, false)
+    }
+
+    fn with_retention(seed: u64, steps: &'static [Step], has_retention: bool) -> Self {
         let mut runs = (0..).map(|offset| Scenario::new(seed ^ offset, &BTreeSet::new()));
-        let run = runs.find(|it| it.adopts && !it.ledger.has_retention).expect("there are many seeds");
+        let run = runs
+            .find(|it| it.adopts && it.ledger.has_retention == has_retention)
+            .expect("there are many seeds");
         Self { run, backup: None, steps, step_began_at: 0 }
     }
 
@@ -153,7 +159,7 @@ fn the_database_is_lost(script: &mut Script, cluster: &mut dyn Network) -> bool 
 
 /// Waits until the rebuild has seen an event that a Matrix user has redacted.
 fn the_homeserver_is_restored_during_the_rebuild(script: &mut Script, cluster: &mut dyn Network) -> bool {
-    if !script.run.host.rows_of_links().iter().any(|it| it.contains("removed-in-matrix")) {
+    if !script.run.host.rows_of_links().iter().any(|it| it.contains("removers")) {
         return false;
     }
 
