@@ -20,6 +20,8 @@ pub(crate) struct Obstacles {
     is_at_quota: bool,
     is_slow: bool,
     pub(crate) had_slow_mode: bool,
+    /// Only scripts delete one.
+    pub(crate) deleted_matrix_user: Option<&'static str>,
     /// The private room's link has been told to redact what expires.
     pub(crate) redacts_expired: bool,
     pub(crate) deletes_user: bool,

@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::ledger::{ROOMS, draft_in_body};
 
 const METHODS: [&str; 4] = ["publish", "edit", "react", "erase"];
+const DENIALS: [&str; 3] = ["forbidden", "not_member", "banned"];
 
 /// A command with all its attempts between two forks.
 #[derive(Debug)]
@@ -25,8 +26,8 @@ pub(crate) struct Write {
     pub(crate) forks: usize,
     /// Null unless it was acknowledged.
     pub(crate) result: Value,
-    /// The cluster has denied an attempt for good.
-    pub(crate) is_refused: bool,
+    /// The user whom the cluster has denied the right to it.
+    pub(crate) denied_user: Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -87,12 +88,14 @@ impl Writes {
             draft: draft_in_body(&params["body"]),
             forks,
             result: Value::Null,
-            is_refused: false,
+            denied_user: None,
         });
         if let Some(result) = reply.get(method) {
             write.result = result.clone();
         }
-        write.is_refused |= reply["error"]["temporary"] == false;
+        if DENIALS.iter().any(|it| reply["error"]["name"] == *it) {
+            write.denied_user = command["as"].as_str().map(String::from);
+        }
     }
 
     /// Takes any command of the bridge, with its reply.

@@ -90,7 +90,7 @@ async fn advance(cx: &Context) -> Result<Next> {
             // What its server has sent before it may be behind the position.
             handle_announced(cx, position, |id, server| server == event.server() && !is_in_page(id)).await?;
         } else if events::may_have_expired(cx, event) && !cx.has_seen(&event.id) {
-            unplaced::note_late(cx, event);
+            unplaced::note_late(cx, event).await?;
             cx.mark_seen(&event.id);
         }
         if !cx.link.is_checked.get() {

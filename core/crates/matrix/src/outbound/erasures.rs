@@ -28,7 +28,7 @@ pub(crate) async fn carry(cx: &Context, erasure: &Entry) -> Result {
         Some(erased) if erased.kind == SETTINGS => titles::erase(cx).await,
         Some(_) => Ok(()),
         None => {
-            gaps::note_unmapped_erasure(cx, seq);
+            gaps::note_unmapped_erasure(cx, erasure.seq, seq);
             Ok(())
         }
     }

@@ -43,7 +43,11 @@ async fn carry_erasures(cx: &Context) -> Result {
         cx.link.note_head(page.head);
 
         for erasure in page.messages.iter().filter(|it| it.kind == ERASURE) {
-            erasures::redact_with_children(cx, number_in(&erasure.body()["erased"])).await?;
+            let erased = number_in(&erasure.body()["erased"]);
+            erasures::redact_with_children(cx, erased).await?;
+            if erased < page.first {
+                gaps::note_unmapped_erasure(cx, erasure.seq, erased);
+            }
         }
 
         let last = page.messages.last().map_or(page.head, |it| it.seq);

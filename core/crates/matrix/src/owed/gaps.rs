@@ -21,6 +21,16 @@ pub(crate) struct Gap {
     settled: u64,
     /// Those that are to be redacted. It is zero once they are.
     redacting: u64,
+    /// The erased entries that a rebuild may have failed to map.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    unmapped: u64,
+    /// The erasures of such entries that have been counted. A link reads them again after a rebuild.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    counted: u64,
+}
+
+fn is_zero(value: &u64) -> bool {
+    *value == 0
 }
 
 impl Gap {
@@ -32,10 +42,20 @@ impl Gap {
         self.end > self.settled || self.redacting > 0
     }
 
-    /// Takes a new erasure. An earlier decision of the operator does not cover it.
-    fn open_for(&mut self, seq: u64) {
-        self.end = self.end.max(seq + 1);
-        self.settled = self.settled.min(seq);
+    /// Returns whether the erasure is new.
+    fn count(&mut self, erasure: u64, erased: u64) -> bool {
+        let is_new = erasure >= self.counted;
+        self.counted = self.counted.max(erasure + 1);
+        self.unmapped = self.unmapped.max(erased + 1);
+        is_new
+    }
+
+    /// Opens the gap for the unmapped erasures, even if the operator has settled earlier ones.
+    fn open_for_unmapped(&mut self) {
+        if self.unmapped > 0 {
+            self.end = self.end.max(self.unmapped);
+            self.settled = self.settled.min(self.unmapped - 1);
+        }
     }
 
     /// A restore of the cluster brings back the entries from `first` on, or uses their numbers again.
@@ -43,6 +63,8 @@ impl Gap {
         self.end = self.end.min(first);
         self.settled = self.settled.min(first);
         self.redacting = self.redacting.min(first);
+        self.unmapped = self.unmapped.min(first);
+        self.counted = self.counted.min(first);
     }
 }
 
@@ -54,11 +76,24 @@ pub(crate) fn note(cx: &Context, first: u64) {
     }
 }
 
-/// Takes an erased entry that has expired. If a rebuild could not map it, any of the unplaced events may show its text.
-pub(crate) fn note_unmapped_erasure(cx: &Context, seq: u64) {
-    if cx.mapping(seq).is_none() && unplaced::has_any(cx) {
-        cx.update(|it| it.gap.open_for(seq));
+/// Takes the erasure of an entry that has expired. If a rebuild could not map that, any unplaced event may show its text.
+pub(crate) fn note_unmapped_erasure(cx: &Context, erasure: u64, erased: u64) {
+    let has_unplaced = unplaced::has_any(cx);
+    let may_get_unplaced = cx.record().recovery.expired_until > 0;
+    if cx.mapping(erased).is_some() || !(has_unplaced || may_get_unplaced) {
+        return;
     }
+
+    cx.update(|it| {
+        if it.gap.count(erasure, erased) && has_unplaced {
+            it.gap.open_for_unmapped();
+        }
+    });
+}
+
+/// An event was listed as unplaced after the rebuild. An earlier erasure may have meant it.
+pub(crate) fn note_late_event(cx: &Context) {
+    cx.update(|it| it.gap.open_for_unmapped());
 }
 
 fn keeps_events_before(cx: &Context, end: u64) -> bool {
@@ -123,12 +158,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_erasure_within_a_settled_gap_opens_it_again() {
-        let mut gap = Gap { end: 51, settled: 51, redacting: 0 };
-        assert!(!gap.is_due());
+    fn a_new_erasure_within_a_settled_gap_opens_it_again() {
+        let mut gap = Gap { end: 51, settled: 51, ..Gap::default() };
+        assert!(gap.count(60, 20));
 
-        gap.open_for(20);
+        gap.open_for_unmapped();
         assert!(gap.is_due());
         assert_eq!((gap.end, gap.redacting), (51, 0));
+    }
+
+    #[test]
+    fn an_erasure_counts_once_unless_a_fork_reuses_its_number() {
+        let mut gap = Gap::default();
+        assert!(gap.count(60, 20));
+        assert!(!gap.count(60, 20));
+
+        gap.limit(55);
+        assert!(gap.count(60, 30));
+    }
+
+    #[test]
+    fn a_late_event_opens_no_gap_without_an_unmapped_erasure() {
+        let mut gap = Gap { end: 51, settled: 51, ..Gap::default() };
+        gap.open_for_unmapped();
+        assert!(!gap.is_due());
     }
 }

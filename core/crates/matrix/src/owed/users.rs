@@ -86,6 +86,11 @@ pub(crate) fn note(shared: &Shared, user: &str) {
     }
 }
 
+/// The order that the links have been given for a deleted user.
+pub(crate) fn erasure_of(shared: &Shared, user: &str) -> Option<UserErasure> {
+    shared.tables.table(ERASED).get(user)
+}
+
 /// Takes the author of an entry that a deletion may have made.
 pub(crate) fn suspect(shared: &Shared, user: &str) {
     let suspected = &mut shared.deletions.borrow_mut().suspected;

@@ -14,7 +14,7 @@ use crate::keys::digest;
 use crate::links::Context;
 use crate::matrix::event::Event;
 use crate::owed::users::UserErasure;
-use crate::owed::{redactions, users};
+use crate::owed::{gaps, redactions, users};
 use crate::store::{Table, ordered};
 
 const UNPLACED: &str = "unplaced";
@@ -34,32 +34,46 @@ fn of_user<'a>(cx: &'a Context, user: &str) -> Table<'a, Unplaced> {
 
 /// Takes a Matrix user's event for which the survey has found no entry.
 pub(super) fn note(cx: &Context, survey: &Survey, event: &Event) {
+    keep_with_target(cx, event);
+
+    let may_have_crossed =
+        survey.is_room_gone || (cx.record().since_event..=survey.expired_until).contains(&event.time());
+    if may_have_crossed && is_unplaced(cx, event) {
+        list(cx, survey.matrix_room(cx), event);
+    }
+}
+
+/// Takes an event that may have crossed and expired, and that the homeserver has shown only after the rebuild.
+/// The link may have handled its erasure, or the deletion of its sender, since then.
+pub(crate) async fn note_late(cx: &Context, event: &Event) -> Result {
+    keep_with_target(cx, event);
+    if event.time() < cx.record().since_event || !is_unplaced(cx, event) {
+        return Ok(());
+    }
+
+    list(cx, cx.matrix_room(), event);
+    gaps::note_late_event(cx);
+    match users::erasure_of(cx, &event.sender) {
+        Some(erasure) => redact_of_user(cx, &event.sender, erasure).await,
+        None => Ok(()),
+    }
+}
+
+/// The erasure of a mapped message reaches its edits and reactions, even those without an entry.
+fn keep_with_target(cx: &Context, event: &Event) {
     if let Some(("m.replace" | "m.annotation", target)) = event.relation()
         && let Some((message, _)) = cx.mapping_of(target).filter(|it| it.1.kind == MESSAGE)
         && cx.mapping_of(&event.id).is_none()
     {
         refusals::keep_with_message(cx, event, message);
     }
-
-    let may_have_crossed =
-        survey.is_room_gone || (cx.record().since_event..=survey.expired_until).contains(&event.time());
-    if may_have_crossed {
-        list(cx, survey.matrix_room(cx), event);
-    }
 }
 
-/// Takes an event that may have crossed and expired, and that the homeserver has shown only after the rebuild.
-pub(crate) fn note_late(cx: &Context, event: &Event) {
-    if event.time() >= cx.record().since_event {
-        list(cx, cx.matrix_room(), event);
-    }
+fn is_unplaced(cx: &Context, event: &Event) -> bool {
+    event.is_content() && event.redacted_by().is_none() && cx.mapping_of(&event.id).is_none()
 }
 
 fn list(cx: &Context, room: String, event: &Event) {
-    if !event.is_content() || event.redacted_by().is_some() || cx.mapping_of(&event.id).is_some() {
-        return;
-    }
-
     let row =
         Unplaced { room, event: event.id.clone(), sender: event.sender.clone(), time: Some(event.time()) };
     of_user(cx, &event.sender).put(&event.id, &row);

@@ -92,6 +92,7 @@ fn has_arrived(end: &End<'_>, at: usize) -> Option<bool> {
     let is_erased = |it: &serde_json::Value| it["author"] == draft.author && it["erased"] == true;
     let is_excused = end.was_refused(event)
         || end.has_lost_redaction(event)
+        || end.run.ledger.obstacles.deleted_matrix_user == Some(&event.sender)
         || end.run.audits[draft.room].entries.values().chain(log.values()).any(is_erased);
     Some(is_excused && copies.live_entries() == 0)
 }

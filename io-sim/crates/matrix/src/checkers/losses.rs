@@ -64,12 +64,16 @@ impl End<'_> {
         lost.any(|it| it.sender == ADMIN || MATRIX_USERS.contains(&it.sender.as_str()))
     }
 
-    /// Whether the cluster has refused to erase the entry of a ghost's event whose redaction was lost.
+    /// Whether a Matrix user whose redaction of a ghost's event was lost has no right to erase its entry.
     pub(super) fn has_refused_lost_redaction(&self, room: usize, event: &Event) -> bool {
         let seq = number(&event.content["tigerchat.entry"]["seq"]);
-        let mut erasures =
-            self.run.ledger.writes.of_room(room).filter(|it| it.is_erasure && it.target == seq);
-        self.has_lost_redaction(event) && erasures.any(|it| it.is_refused)
+        let was_denied = |user: &String| {
+            let mut erasures = self.run.ledger.writes.of_room(room).filter(|it| it.is_erasure);
+            erasures.any(|it| it.target == seq && it.denied_user.as_ref() == Some(user))
+        };
+
+        let mut lost = self.run.homeserver.lost.iter().filter(|it| it.content["redacts"] == event.id);
+        lost.any(|it| was_denied(&it.sender))
     }
 
     /// Whether a rebuild has carried a Matrix user's draft that the cluster had refused or lost. It counts the exception.

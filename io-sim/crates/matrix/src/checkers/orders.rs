@@ -48,6 +48,7 @@ fn order_for(end: &End<'_>, event: &Event) -> Option<&'static str> {
     if entries.clone().any(|seq| end.was_erased(room, seq))
         || end.has_lost_redaction(event)
         || (run.ledger.obstacles.deletes_user && concerns_deleted_user)
+        || run.ledger.obstacles.deleted_matrix_user == Some(&event.sender)
         || (event.kind == REACTION && parents.iter().any(|it| was_withdrawn(end, room, *it, event)))
         || (run.links[room] == LinkState::Deleted && (is_copy || !run.adopts))
     {

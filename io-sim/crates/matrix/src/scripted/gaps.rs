@@ -4,9 +4,8 @@ use io_sim::application::Network;
 
 use super::{
     SENDER, Script, Step, bridge_restarts, check, last_message_has_crossed, sender_joins_and_writes,
-    sender_writes, the_database_is_lost,
+    sender_writes,
 };
-use crate::actions::CHAT_USERS;
 use crate::homeserver::rooms::Event;
 use crate::ledger::LOBBY;
 
@@ -15,7 +14,7 @@ fn hide(script: &mut Script, event: Event) {
     script.run.homeserver.rooms.store(Event { is_late: true, reads_until_fetched: u8::MAX, ..event });
 }
 
-fn messages_are_missed(script: &mut Script, _: &mut dyn Network) -> bool {
+pub(super) fn messages_are_missed(script: &mut Script, _: &mut dyn Network) -> bool {
     for _ in 0..5 {
         let text = script.run.draft(LOBBY, SENDER, false);
         hide(script, script.message(&text));
@@ -32,7 +31,7 @@ fn other_events_are_missed<const COUNT: usize>(script: &mut Script, _: &mut dyn 
 }
 
 /// The homeserver fetches the events at the next backward read.
-fn the_gap_can_be_filled(script: &mut Script, _: &mut dyn Network) -> bool {
+pub(super) fn the_gap_can_be_filled(script: &mut Script, _: &mut dyn Network) -> bool {
     let hidden = script.run.homeserver.rooms.events.iter_mut().filter(|it| !it.is_fetched());
     hidden.for_each(|it| it.reads_until_fetched = 1);
     true
@@ -114,35 +113,4 @@ fn the_newest_part_of_a_gap_beyond_the_limit_crosses_with_a_notice() {
         the_room_has_a_notice,
     ];
     check(|seed, _| Script::begin(seed, STEPS));
-}
-
-#[test]
-fn a_message_that_is_fetched_after_a_rebuild_and_may_have_expired_is_listed_for_deletions() {
-    fn earlier_entries_expire(script: &mut Script, _: &mut dyn Network) -> bool {
-        if script.run.backend.is_idle() {
-            script.run.publish(LOBBY, CHAT_USERS[0], 0);
-        }
-        script.run.backend.logs[LOBBY].len() > 20
-    }
-
-    fn late_messages_are_listed(script: &mut Script, _: &mut dyn Network) -> bool {
-        let rows = script.run.host.rows_of_links();
-        let is_listed = |id: &str| rows.iter().any(|it| it.contains("/unplaced/") && it.ends_with(id));
-        script.run.homeserver.rooms.events.iter().filter(|it| it.is_late).all(|it| is_listed(&it.id))
-    }
-
-    const STEPS: &[Step] = &[
-        sender_joins_and_writes,
-        last_message_has_crossed,
-        messages_are_missed,
-        earlier_entries_expire,
-        searches_have_settled,
-        the_database_is_lost,
-        searches_have_settled,
-        sender_writes,
-        last_message_has_crossed,
-        the_gap_can_be_filled,
-        late_messages_are_listed,
-    ];
-    check(|seed, _| Box::new(Script::with_retention(seed, STEPS, true)));
 }

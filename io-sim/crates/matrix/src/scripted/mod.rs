@@ -4,6 +4,7 @@
 
 mod before_link;
 mod endings;
+mod expired;
 mod gaps;
 mod lost_redactions;
 
