@@ -127,6 +127,7 @@ fn matrix_seeds_that_once_failed_pass() {
         (180_022_022_977, "an entry of a restored history expires before the bridge returns"),
         (180_033_100_225, "a crash undoes an event's mapping, and a restore loses its entry"),
         (132, "an older database and an older homeserver both lack the removal of a reaction"),
+        (180_047_300_042, "a restore undoes the end of a link that is still dropping its rows"),
         (473, "an erased entry has expired before a rebuild could map it"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");

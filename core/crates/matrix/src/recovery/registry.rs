@@ -327,11 +327,13 @@ fn merge(port: &Port, list: &List) -> Result {
     port.tables.table("bridge").put("links", &made.max(list.links_made));
     port.tables.table("bridge").put("revision", &revision(port).max(list.revision));
 
-    let known = port.links.borrow().clone();
+    let mut known = port.links.borrow().clone();
     for link in known.values().filter(|it| is_behind && it.id <= list.links_made) {
         let record = catch_up(port, link.record().clone(), list.links.get(&link.id));
         replace(port, link.id, record);
     }
+    // A link that is only dropping its rows has ended too.
+    known.retain(|_, it| is_behind || it.record().ending != Some(Ending::Left));
     for (id, listing) in list.links.iter().filter(|it| !known.contains_key(it.0)) {
         let mut record = listing.clone().into_record();
         if *id <= made {
