@@ -190,17 +190,23 @@ async fn withdraw_ghosts(cx: &Context, room: &str) -> Result<RoomState> {
     Ok(state)
 }
 
-async fn drop_rows(cx: &Context) -> Result<Next> {
-    let id = ordered(cx.link.id);
-    let rows = cx.tables.table::<Value>(&id);
+/// Drops some of a link's rows, and returns whether more may be left.
+pub(crate) fn drop_batch(shared: &Shared, link: u64) -> bool {
+    let rows = shared.tables.table::<Value>(&ordered(link));
     let batch = rows.from("", BATCH);
     batch.iter().for_each(|(key, _)| rows.delete(key));
-    if batch.len() == BATCH {
+    batch.len() == BATCH
+}
+
+async fn drop_rows(cx: &Context) -> Result<Next> {
+    // A link takes no step until it is listed as it is.
+    cx.update(|it| it.recovery.is_end_listed = true);
+    if drop_batch(cx, cx.link.id) {
         // This lets the host commit.
         cx.sleep(1).await;
         return Ok(Next::Continue);
     }
-    records(cx).delete(&id);
+    records(cx).delete(&ordered(cx.link.id));
     cx.links.borrow_mut().remove(&cx.link.id);
     cx.report(Report::Unlinked);
     cx.restart().await

@@ -24,7 +24,7 @@ pub(crate) struct Gap {
     /// The erased entries that a rebuild may have failed to map.
     #[serde(default, skip_serializing_if = "is_zero")]
     unmapped: u64,
-    /// The erasures of such entries that have been counted. A link reads them again after a rebuild.
+    /// The erasures of such entries that have opened the gap. A link reads them again after a rebuild.
     #[serde(default, skip_serializing_if = "is_zero")]
     counted: u64,
 }
@@ -42,12 +42,13 @@ impl Gap {
         self.end > self.settled || self.redacting > 0
     }
 
-    /// Returns whether the erasure is new.
-    fn count(&mut self, erasure: u64, erased: u64) -> bool {
-        let is_new = erasure >= self.counted;
-        self.counted = self.counted.max(erasure + 1);
+    /// An erasure opens the gap once, as soon as it is read while an event is unplaced.
+    fn note_erasure(&mut self, erasure: u64, erased: u64, has_unplaced: bool) {
         self.unmapped = self.unmapped.max(erased + 1);
-        is_new
+        if has_unplaced && erasure >= self.counted {
+            self.counted = erasure + 1;
+            self.open_for_unmapped();
+        }
     }
 
     /// Opens the gap for the unmapped erasures, even if the operator has settled earlier ones.
@@ -84,11 +85,7 @@ pub(crate) fn note_unmapped_erasure(cx: &Context, erasure: u64, erased: u64) {
         return;
     }
 
-    cx.update(|it| {
-        if it.gap.count(erasure, erased) && has_unplaced {
-            it.gap.open_for_unmapped();
-        }
-    });
+    cx.update(|it| it.gap.note_erasure(erasure, erased, has_unplaced));
 }
 
 /// An event was listed as unplaced after the rebuild. An earlier erasure may have meant it.
@@ -160,21 +157,37 @@ mod tests {
     #[test]
     fn a_new_erasure_within_a_settled_gap_opens_it_again() {
         let mut gap = Gap { end: 51, settled: 51, ..Gap::default() };
-        assert!(gap.count(60, 20));
-
-        gap.open_for_unmapped();
+        gap.note_erasure(60, 20, true);
         assert!(gap.is_due());
         assert_eq!((gap.end, gap.redacting), (51, 0));
     }
 
     #[test]
-    fn an_erasure_counts_once_unless_a_fork_reuses_its_number() {
+    fn an_erasure_opens_the_gap_once_unless_a_fork_reuses_its_number() {
         let mut gap = Gap::default();
-        assert!(gap.count(60, 20));
-        assert!(!gap.count(60, 20));
+        gap.note_erasure(60, 20, true);
+        gap.settled = gap.end;
+
+        gap.note_erasure(60, 20, true);
+        assert!(!gap.is_due());
 
         gap.limit(55);
-        assert!(gap.count(60, 30));
+        gap.note_erasure(60, 20, true);
+        assert!(gap.is_due());
+    }
+
+    #[test]
+    fn an_erasure_that_found_no_unplaced_event_opens_the_gap_later() {
+        let mut gap = Gap::default();
+        gap.note_erasure(60, 20, false);
+        assert!(!gap.is_due());
+
+        let mut after_late_event = gap;
+        after_late_event.open_for_unmapped();
+        assert!(after_late_event.is_due());
+
+        gap.note_erasure(60, 20, true);
+        assert!(gap.is_due());
     }
 
     #[test]

@@ -33,6 +33,8 @@ pub(crate) struct Recovery {
     pub(crate) last_sent: u64,
     /// A rebuild could not tell whether events up to this time had crossed, because their entries had expired.
     pub(crate) expired_until: u64,
+    /// The homeserver's list has shown that the link has left. Only a restore can make it show the link as it was before.
+    pub(crate) is_end_listed: bool,
     pub(crate) is_database_behind: bool,
     pub(crate) is_homeserver_behind: bool,
 }

@@ -332,8 +332,9 @@ fn merge(port: &Port, list: &List) -> Result {
         let record = catch_up(port, link.record().clone(), list.links.get(&link.id));
         replace(port, link.id, record);
     }
+
     // A link that is only dropping its rows has ended too.
-    known.retain(|_, it| is_behind || it.record().ending != Some(Ending::Left));
+    known.retain(|_, it| is_behind || !it.record().recovery.is_end_listed);
     for (id, listing) in list.links.iter().filter(|it| !known.contains_key(it.0)) {
         let mut record = listing.clone().into_record();
         if *id <= made {
@@ -343,6 +344,8 @@ fn merge(port: &Port, list: &List) -> Result {
             if is_reused || matches!(record.ending, None | Some(Ending::Left)) {
                 continue;
             }
+            // Rows that are left over would count the restored events as handled.
+            while links::remove::drop_batch(port, *id) {}
         }
         replace(port, *id, record);
     }
@@ -355,6 +358,7 @@ fn merge(port: &Port, list: &List) -> Result {
 
 /// A link without a listing has ended.
 fn catch_up(shared: &Shared, mut record: Record, listing: Option<&Listing>) -> Record {
+    record.recovery.is_end_listed = listing.is_none_or(|it| it.ending == Some(Ending::Left));
     let Some(listing) = listing else { return Record { ending: Some(Ending::Left), ..record } };
     record.recovery.is_database_behind = true;
     record.ending = listing.ending.or(record.ending);

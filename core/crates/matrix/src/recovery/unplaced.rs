@@ -13,6 +13,7 @@ use crate::inbound::refusals;
 use crate::keys::digest;
 use crate::links::Context;
 use crate::matrix::event::Event;
+use crate::outbound::erasures;
 use crate::owed::users::UserErasure;
 use crate::owed::{gaps, redactions, users};
 use crate::store::{Table, ordered};
@@ -46,7 +47,11 @@ pub(super) fn note(cx: &Context, survey: &Survey, event: &Event) {
 /// Takes an event that may have crossed and expired, and that the homeserver has shown only after the rebuild.
 /// The link may have handled its erasure, or the deletion of its sender, since then.
 pub(crate) async fn note_late(cx: &Context, event: &Event) -> Result {
-    keep_with_target(cx, event);
+    if let Some(message) = keep_with_target(cx, event)
+        && cx.mapping(message).is_some_and(|it| it.is_redacted)
+    {
+        return erasures::redact_uncarried(cx, message).await;
+    }
     if event.time() < cx.record().since_event || !is_unplaced(cx, event) {
         return Ok(());
     }
@@ -59,14 +64,16 @@ pub(crate) async fn note_late(cx: &Context, event: &Event) -> Result {
     }
 }
 
-/// The erasure of a mapped message reaches its edits and reactions, even those without an entry.
-fn keep_with_target(cx: &Context, event: &Event) {
-    if let Some(("m.replace" | "m.annotation", target)) = event.relation()
-        && let Some((message, _)) = cx.mapping_of(target).filter(|it| it.1.kind == MESSAGE)
-        && cx.mapping_of(&event.id).is_none()
-    {
-        refusals::keep_with_message(cx, event, message);
+/// The erasure of a mapped message reaches its edits and reactions, even those without an entry. Returns that message.
+fn keep_with_target(cx: &Context, event: &Event) -> Option<u64> {
+    let Some(("m.replace" | "m.annotation", target)) = event.relation() else { return None };
+    let (message, mapping) = cx.mapping_of(target)?;
+    if mapping.kind != MESSAGE || cx.mapping_of(&event.id).is_some() {
+        return None;
     }
+
+    refusals::keep_with_message(cx, event, message);
+    Some(message)
 }
 
 fn is_unplaced(cx: &Context, event: &Event) -> bool {

@@ -4,8 +4,8 @@ use io_sim::application::{Network, OlderStore};
 use serde_json::json;
 
 use super::{
-    SENDER, Script, check, last_message_has_crossed, sender_joins_and_writes, the_database_is_lost,
-    the_homeserver_is_restored_during_the_rebuild,
+    SENDER, Script, bridge_restarts, check, last_message_has_crossed, sender_joins_and_writes,
+    the_database_is_lost, the_homeserver_is_restored_during_the_rebuild,
 };
 use crate::actions::CHAT_USERS;
 use crate::homeserver::rooms::{Event, MESSAGE, REDACTION};
@@ -91,6 +91,36 @@ fn a_link_ends_if_the_database_is_lost_just_after_its_refused_redactions_are_don
                 the_room_is_deleted,
                 redactions_are_allowed_once_they_are_listed,
                 the_database_is_lost_when_the_bot_leaves,
+            ],
+        )
+    });
+}
+
+#[test]
+fn a_restart_before_the_end_is_listed_does_not_rebuild_the_link() {
+    fn the_bridge_restarts_when_it_has_left(script: &mut Script, cluster: &mut dyn Network) -> bool {
+        let records = script.run.host.link_records();
+        let Some((id, _)) = records.iter().find(|(_, it)| it["ending"] == "Left") else { return false };
+
+        assert_eq!(script.run.homeserver.list()["links"][id.to_string()]["ending"], "Redacting");
+        bridge_restarts(script, cluster)
+    }
+
+    fn the_link_ends_without_a_rebuild(script: &mut Script, _: &mut dyn Network) -> bool {
+        let records = script.run.host.link_records();
+        assert!(records.values().all(|it| it["recovery"]["is_database_behind"] == false));
+        records.values().all(|it| it["ending"].is_null())
+    }
+
+    check(|seed, _| {
+        Script::begin(
+            seed,
+            &[
+                sender_joins_and_writes,
+                last_message_has_crossed,
+                the_room_is_deleted,
+                the_bridge_restarts_when_it_has_left,
+                the_link_ends_without_a_rebuild,
             ],
         )
     });
