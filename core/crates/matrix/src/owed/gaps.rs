@@ -12,7 +12,7 @@ use crate::output::Direction;
 use crate::recovery::unplaced;
 use crate::shared::Shared;
 
-/// Each field is the first entry that it does not cover.
+/// Each number is the first entry that it does not cover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Gap {
     /// The entries whose erasure may have been missed.
@@ -24,9 +24,12 @@ pub(crate) struct Gap {
     /// The erased entries that a rebuild may have failed to map.
     #[serde(default, skip_serializing_if = "is_zero")]
     unmapped: u64,
-    /// The erasures of such entries that have opened the gap. A link reads them again after a rebuild.
+    /// The erasures of such entries that are noted. A link reads them again after a rebuild.
     #[serde(default, skip_serializing_if = "is_zero")]
     counted: u64,
+    /// Whether one of those erasures has not opened the gap yet, because no event was unplaced.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    is_waiting: bool,
 }
 
 fn is_zero(value: &u64) -> bool {
@@ -42,17 +45,26 @@ impl Gap {
         self.end > self.settled || self.redacting > 0
     }
 
-    /// An erasure opens the gap once, as soon as it is read while an event is unplaced.
+    /// An erasure opens the gap once, as soon as an event is unplaced.
     fn note_erasure(&mut self, erasure: u64, erased: u64, has_unplaced: bool) {
+        self.is_waiting |= erasure >= self.counted || erased >= self.unmapped;
         self.unmapped = self.unmapped.max(erased + 1);
-        if has_unplaced && erasure >= self.counted {
-            self.counted = erasure + 1;
+        self.counted = self.counted.max(erasure + 1);
+
+        if has_unplaced {
+            self.open_if_waiting();
+        }
+    }
+
+    fn open_if_waiting(&mut self) {
+        if self.is_waiting {
             self.open_for_unmapped();
         }
     }
 
     /// Opens the gap for the unmapped erasures, even if the operator has settled earlier ones.
     fn open_for_unmapped(&mut self) {
+        self.is_waiting = false;
         if self.unmapped > 0 {
             self.end = self.end.max(self.unmapped);
             self.settled = self.settled.min(self.unmapped - 1);
@@ -91,6 +103,13 @@ pub(crate) fn note_unmapped_erasure(cx: &Context, erasure: u64, erased: u64) {
 /// An event was listed as unplaced after the rebuild. An earlier erasure may have meant it.
 pub(crate) fn note_late_event(cx: &Context) {
     cx.update(|it| it.gap.open_for_unmapped());
+}
+
+/// A rebuild may have found an event that an earlier one lacked, and the link may not read its erasure again.
+pub(crate) fn note_rebuild(cx: &Context) {
+    if unplaced::has_any(cx) {
+        cx.update(|it| it.gap.open_if_waiting());
+    }
 }
 
 fn keeps_events_before(cx: &Context, end: u64) -> bool {
@@ -182,12 +201,25 @@ mod tests {
         gap.note_erasure(60, 20, false);
         assert!(!gap.is_due());
 
-        let mut after_late_event = gap;
-        after_late_event.open_for_unmapped();
-        assert!(after_late_event.is_due());
+        let mut after_rebuild = gap;
+        after_rebuild.open_if_waiting();
+        assert!(after_rebuild.is_due());
 
         gap.note_erasure(60, 20, true);
         assert!(gap.is_due());
+    }
+
+    #[test]
+    fn a_rebuild_does_not_reopen_what_a_late_event_has_opened() {
+        let mut gap = Gap::default();
+        gap.note_erasure(60, 20, false);
+        gap.open_for_unmapped();
+        assert!(gap.is_due());
+        gap.settled = gap.end;
+
+        gap.open_if_waiting();
+        gap.note_erasure(60, 20, true);
+        assert!(!gap.is_due());
     }
 
     #[test]

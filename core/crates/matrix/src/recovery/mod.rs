@@ -21,6 +21,7 @@ use crate::matrix::state::RoomState;
 use crate::matrix::{Request, Timeline};
 use crate::outbound::position;
 use crate::output::Direction;
+use crate::owed::gaps;
 use crate::scheduler::{NEVER, Task};
 
 /// The part of a link's record that concerns recovery.
@@ -240,6 +241,7 @@ fn finish(cx: &Context, survey: &Survey) {
         // The homeserver may remember transactions whose events have been redacted since.
         position::change_tag(cx);
         cx.update(|it| it.recovery.expired_until = it.recovery.expired_until.max(survey.expired_until));
+        gaps::note_rebuild(cx);
     }
     cx.update(|it| {
         it.has_missed = true;

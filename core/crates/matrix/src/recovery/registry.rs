@@ -334,7 +334,7 @@ fn merge(port: &Port, list: &List) -> Result {
     }
 
     // A link that is only dropping its rows has ended too.
-    known.retain(|_, it| is_behind || !it.record().recovery.is_end_listed);
+    known.retain(|id, it| is_behind || !has_listed_its_end(&it.record(), list.links.get(id)));
     for (id, listing) in list.links.iter().filter(|it| !known.contains_key(it.0)) {
         let mut record = listing.clone().into_record();
         if *id <= made {
@@ -354,6 +354,13 @@ fn merge(port: &Port, list: &List) -> Result {
         pages::mark_unread(port, list.pages);
     }
     Ok(())
+}
+
+/// Whether the homeserver once had a later listing than `listing`, from which the link has gone on to its end.
+fn has_listed_its_end(record: &Record, listing: Option<&Listing>) -> bool {
+    // A link leaves only while it is listed as `Unlinked` or `Redacting`.
+    let is_from_before = listing.is_some_and(|it| matches!(it.ending, None | Some(Ending::Deleted)));
+    record.recovery.is_end_listed || (record.ending == Some(Ending::Left) && is_from_before)
 }
 
 /// A link without a listing has ended.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an event that may have been handled is not handled again, unless the room's log proves that it has no entry.
 
-use super::{Survey, anchors};
+use super::{Survey, anchors, unplaced};
 use crate::chat::REACTION;
 use crate::failure::Result;
 use crate::inbound::messages;
@@ -26,6 +26,7 @@ pub(super) async fn pass_page(cx: &Context, survey: &mut Survey, page: &Timeline
             erase_if_removed(cx, event).await?;
             redactions::redact(cx, &room, &event.id, &event.sender).await?;
         }
+        unplaced::redact_after_target(cx, &room, event).await?;
     }
 
     for event in page.events.iter().flatten() {

@@ -6,14 +6,13 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-use super::Survey;
+use super::{Survey, anchors};
 use crate::chat::MESSAGE;
 use crate::failure::Result;
 use crate::inbound::refusals;
 use crate::keys::digest;
 use crate::links::Context;
 use crate::matrix::event::Event;
-use crate::outbound::erasures;
 use crate::owed::users::UserErasure;
 use crate::owed::{gaps, redactions, users};
 use crate::store::{Table, ordered};
@@ -47,11 +46,11 @@ pub(super) fn note(cx: &Context, survey: &Survey, event: &Event) {
 /// Takes an event that may have crossed and expired, and that the homeserver has shown only after the rebuild.
 /// The link may have handled its erasure, or the deletion of its sender, since then.
 pub(crate) async fn note_late(cx: &Context, event: &Event) -> Result {
-    if let Some(message) = keep_with_target(cx, event)
-        && cx.mapping(message).is_some_and(|it| it.is_redacted)
-    {
-        return erasures::redact_uncarried(cx, message).await;
+    if redact_after_target(cx, &cx.matrix_room(), event).await? {
+        return Ok(());
     }
+
+    keep_with_target(cx, event);
     if event.time() < cx.record().since_event || !is_unplaced(cx, event) {
         return Ok(());
     }
@@ -64,16 +63,33 @@ pub(crate) async fn note_late(cx: &Context, event: &Event) -> Result {
     }
 }
 
-/// The erasure of a mapped message reaches its edits and reactions, even those without an entry. Returns that message.
-fn keep_with_target(cx: &Context, event: &Event) -> Option<u64> {
-    let Some(("m.replace" | "m.annotation", target)) = event.relation() else { return None };
-    let (message, mapping) = cx.mapping_of(target)?;
-    if mapping.kind != MESSAGE || cx.mapping_of(&event.id).is_some() {
-        return None;
+/// The erasure of a mapped message reaches its edits and reactions, even those without an entry.
+fn keep_with_target(cx: &Context, event: &Event) {
+    let Some(("m.replace" | "m.annotation", target)) = event.relation() else { return };
+    let Some((message, mapping)) = cx.mapping_of(target) else { return };
+    if mapping.kind == MESSAGE && cx.mapping_of(&event.id).is_none() {
+        refusals::keep_with_message(cx, event, message);
+    }
+}
+
+/// Redacts a Matrix user's edit or reaction that has no entry, and whose message is redacted. Returns whether it is one.
+pub(super) async fn redact_after_target(cx: &Context, room: &str, event: &Event) -> Result<bool> {
+    let target = match event.relation() {
+        Some(("m.replace", target)) => target,
+        // The message may only have expired, which spares the reactions of an existing Matrix room's own users.
+        Some(("m.annotation", target)) if cx.record().is_created => target,
+        _ => return Ok(false),
+    };
+    let may_have_crossed = event.time() >= cx.record().since_event && !cx.names.is_ours(&event.sender);
+    let is_target_redacted =
+        anchors::was_redacted(cx, target) || cx.mapping_of(target).is_some_and(|it| it.1.is_redacted);
+    if !(may_have_crossed && is_target_redacted && is_unplaced(cx, event)) {
+        return Ok(false);
     }
 
-    refusals::keep_with_message(cx, event, message);
-    Some(message)
+    redactions::redact(cx, room, &event.id, &event.sender).await?;
+    of_user(cx, &event.sender).delete(&event.id);
+    Ok(true)
 }
 
 fn is_unplaced(cx: &Context, event: &Event) -> bool {

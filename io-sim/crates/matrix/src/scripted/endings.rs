@@ -13,6 +13,11 @@ use crate::host::names;
 use crate::ledger::LOBBY;
 use crate::obstacles::BOT_LEVEL;
 
+fn a_chat_user_writes(script: &mut Script, _: &mut dyn Network) -> bool {
+    script.run.publish(LOBBY, CHAT_USERS[0], 0);
+    true
+}
+
 fn the_room_is_deleted(script: &mut Script, _: &mut dyn Network) -> bool {
     script.run.delete_open_room();
     script.run.ledger.link_changes[LOBBY] += 1;
@@ -49,11 +54,6 @@ fn a_link_ends_if_its_room_is_deleted_before_a_lost_redaction_is_repeated() {
 
 #[test]
 fn a_link_ends_if_the_database_is_lost_just_after_its_refused_redactions_are_done() {
-    fn a_chat_user_writes(script: &mut Script, _: &mut dyn Network) -> bool {
-        script.run.publish(LOBBY, CHAT_USERS[0], 0);
-        true
-    }
-
     fn redactions_are_refused_once_it_has_crossed(script: &mut Script, _: &mut dyn Network) -> bool {
         let is_of_ghost = |it: &Event| it.kind == MESSAGE && it.sender != names().bot();
         let has_crossed = script.run.homeserver.rooms.events.iter().any(is_of_ghost);
@@ -121,6 +121,37 @@ fn a_restart_before_the_end_is_listed_does_not_rebuild_the_link() {
                 the_room_is_deleted,
                 the_bridge_restarts_when_it_has_left,
                 the_link_ends_without_a_rebuild,
+            ],
+        )
+    });
+}
+
+#[test]
+fn a_restore_before_the_end_is_listed_repeats_that_end() {
+    fn the_homeserver_is_backed_up(script: &mut Script, _: &mut dyn Network) -> bool {
+        script.backup = Some(script.run.copy(OlderStore::Homeserver));
+        true
+    }
+
+    fn it_is_restored_when_the_bridge_has_left(script: &mut Script, cluster: &mut dyn Network) -> bool {
+        if !script.run.host.link_records().values().any(|it| it["ending"] == "Left") {
+            return false;
+        }
+
+        script.run.put_back(script.backup.take().expect("a step has made it"), cluster);
+        bridge_restarts(script, cluster)
+    }
+
+    check(|seed, _| {
+        Script::begin(
+            seed,
+            &[
+                a_chat_user_writes,
+                sender_joins_and_writes,
+                last_message_has_crossed,
+                the_homeserver_is_backed_up,
+                the_room_is_deleted,
+                it_is_restored_when_the_bridge_has_left,
             ],
         )
     });

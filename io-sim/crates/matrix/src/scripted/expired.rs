@@ -27,14 +27,14 @@ fn begin(seed: u64, later_steps: &[Step]) -> Box<dyn Application> {
     Box::new(Script::with_retention(seed, steps, true))
 }
 
-fn earlier_entries_expire(script: &mut Script, _: &mut dyn Network) -> bool {
+pub(super) fn earlier_entries_expire(script: &mut Script, _: &mut dyn Network) -> bool {
     if script.run.backend.is_idle() {
         script.run.publish(LOBBY, CHAT_USERS[0], 0);
     }
     script.run.backend.logs[LOBBY].len() > 20
 }
 
-fn the_rebuild_has_ended(script: &mut Script, _: &mut dyn Network) -> bool {
+pub(super) fn the_rebuild_has_ended(script: &mut Script, _: &mut dyn Network) -> bool {
     script.run.host.link_records().values().any(|it| it["recovery"]["expired_until"].as_u64() > Some(0))
 }
 
@@ -43,7 +43,7 @@ fn late_messages(script: &Script) -> impl Iterator<Item = &Event> {
 }
 
 /// The bridge searches when an event of that server arrives.
-fn another_event_arrives(script: &mut Script, _: &mut dyn Network) -> bool {
+pub(super) fn another_event_arrives(script: &mut Script, _: &mut dyn Network) -> bool {
     script.run.homeserver.rooms.store(Event { kind: "m.call.candidates", ..script.message("") });
     true
 }

@@ -10,7 +10,7 @@ use crate::homeserver::rooms::Event;
 use crate::ledger::LOBBY;
 
 /// Stores an event that the homeserver lacks until a later step.
-fn hide(script: &mut Script, event: Event) {
+pub(super) fn hide(script: &mut Script, event: Event) {
     script.run.homeserver.rooms.store(Event { is_late: true, reads_until_fetched: u8::MAX, ..event });
 }
 
