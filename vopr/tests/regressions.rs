@@ -67,6 +67,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_022_003_680, "a fork keeps a write's first attempt, and Matrix has its lost retry"),
         (180_022_005_270, "an unused shard with mirrors begins again while its volumes are missing"),
         (180_022_013_380, "a sequence gets a receipt before a restore, and another after it"),
+        (180_048_101_050, "a read fails at a start, while a recovered shard has two voters"),
         (180_040_000_075, "a backup ends with its shard's first global room"),
         (180_040_000_335, "an audit reads reactions while a lost block is in doubt"),
         (180_032_000_910, "a recovery keeps an earlier attempt of an encrypted message with a key"),

@@ -473,6 +473,10 @@ impl Disk {
         reads && !self.had_bad_read && self.counts.damaged == 0
     }
 
+    pub(crate) fn had_bad_read(&self) -> bool {
+        self.had_bad_read
+    }
+
     /// Whether a flush has failed since its process began.
     #[must_use]
     pub fn flush_failed(&self) -> bool {

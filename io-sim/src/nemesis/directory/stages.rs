@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tigerchat_core::directory::{Directory, ShardEntry};
 use tigerchat_core::types::{Instant, ShardId};
+use tigerchat_core::vsr::replica::Status;
 
+use crate::disk::Disk;
 use crate::faults::DiskErrors;
 use crate::nemesis::Trouble;
 use crate::nemesis::rare_branches::{How, Whom};
@@ -177,6 +179,24 @@ impl World<'_> {
                 disk.slowness = 1;
                 lull.disk_errors.extend(disk.faults.take().map(|errors| (place, errors)));
             }
+        }
+
+        self.restart_misled_voter();
+    }
+
+    /// A bad read at a start counts as corruption, which a shard of two voters does not tolerate. Another start reads again.
+    fn restart_misled_voter(&mut self) {
+        let is_misled = |place: &Place| {
+            let had_bad_read = self.processes[*place].disk.as_ref().is_some_and(Disk::had_bad_read);
+            let Some(replica) = self.replica(*place).filter(|_| had_bad_read) else { return false };
+            replica.observe().status == Status::RecoveringHead && replica.members().voters().count() == 2
+        };
+
+        if let Some(place) = (0..self.processes.len()).find(is_misled) {
+            self.tally(Tally::Excused("bad-read-with-two-voters"));
+            let host = self.host_of(place);
+            self.crash(host, false);
+            self.start_after(host, Duration::ZERO);
         }
     }
 
