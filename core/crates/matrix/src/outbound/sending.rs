@@ -29,6 +29,11 @@ pub(crate) fn event_type(kind: u8) -> &'static str {
 pub(super) async fn send(cx: &Context, entry: &Entry, mapping: Mapping, mut content: Value) -> Result {
     let (epoch, seq) = (cx.link.epoch.to_string(), entry.seq.to_string());
     content[MARK] = json!({"link": cx.record().tag, "epoch": epoch, "seq": seq});
+    if let Some(author) = mapping.author.as_deref().filter(|_| mapping.sender == cx.names.bot()) {
+        // Once the entry has expired, a rebuild has no other source for it.
+        content[MARK]["author"] = author.into();
+    }
+
     let mut transaction = cx.unique(seq);
     if let file @ 1.. = mapping.further.len() {
         content[MARK]["file"] = file.into();

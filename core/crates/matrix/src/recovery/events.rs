@@ -3,7 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tigerchat_protocol::errors::ErrorCode;
 
 use super::entries::{NANOSECONDS_PER_MS, disregard, entry_for, mapping_for};
@@ -265,7 +265,23 @@ fn mapping_without_entry(cx: &Context, event: &Event) -> Mapping {
         _ => MESSAGE,
     };
     let parent = event.relation().and_then(|it| cx.mapping_of(it.1)).map_or(0, |it| it.0);
-    Mapping { kind, parent, time: Some(event.time()), reaction: reaction_in(cx, event), ..Mapping::default() }
+    Mapping {
+        kind,
+        parent,
+        author: author_in(event.content()).map(String::from),
+        time: Some(event.time()),
+        reaction: reaction_in(cx, event),
+        ..Mapping::default()
+    }
+}
+
+/// For whom the bot has sent this content, if it is the bot's.
+fn author_in(content: &Value) -> Option<&str> {
+    content[MARK]["author"].as_str().or_else(|| {
+        // The marks of 0.1.2 lack the author. A name may contain the separator, so a second one leaves it unknown.
+        let (author, text) = content["body"].as_str()?.strip_prefix('<')?.split_once("> ")?;
+        (!text.contains("> ")).then_some(author)
+    })
 }
 
 fn with_event(survey: &Survey, mapping: Mapping, event: &Event) -> Mapping {
@@ -304,5 +320,18 @@ fn adopt(cx: &Context, seq: u64, file: usize, mapping: Mapping) {
     if is_new {
         cx.mark_seen(&event);
         cx.update(|it| it.recovery.last_sent = it.recovery.last_sent.max(seq));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_author_of_a_notice_is_in_its_mark_or_beyond_doubt_in_its_text() {
+        assert_eq!(author_in(&json!({"body": "<a> b> c", MARK: {"author": "a> b"}})), Some("a> b"));
+        assert_eq!(author_in(&json!({"body": "<a> b", MARK: {}})), Some("a"));
+        assert_eq!(author_in(&json!({"body": "<a> b> c", MARK: {}})), None);
+        assert_eq!(author_in(&json!({"body": "a", MARK: {}})), None);
     }
 }
