@@ -20,6 +20,7 @@ use crate::crypto::{Crypto, Key};
 use crate::envelope::hex;
 use crate::failure::{Cause, Failure};
 use crate::json::Members as _;
+use crate::room::Room;
 use crate::storage::{Records, Stored, Table};
 use crate::{DAY, HOUR, SECOND};
 
@@ -78,6 +79,8 @@ pub(super) struct Pass {
     pub(super) behind: BTreeSet<String>,
     /// A command waits for its end.
     is_awaited: bool,
+    /// When it stops waiting for skipped rooms.
+    deadline: Option<u64>,
 }
 
 pub(crate) struct Vault {
@@ -264,7 +267,7 @@ impl Vault {
         if self.state.cluster != cx.cluster {
             return self.interrupt(cx);
         }
-        if self.poll_download(cx, rooms) || self.poll_upload(cx) {
+        if self.poll_download(cx, rooms) || self.poll_upload(cx) || self.awaits_skipped(cx, rooms) {
             return;
         }
 
@@ -292,6 +295,17 @@ impl Vault {
             }
             _ => self.end_pass(cx, None),
         }
+    }
+
+    /// A room to which the user has just returned is still being read. That is no reason for a command to fail.
+    fn awaits_skipped<C: Crypto>(&mut self, cx: &mut Context<C>, rooms: &Rooms<C>) -> bool {
+        let mut skipped = self.state.skipped.iter().filter_map(|name| rooms.get(name));
+        if !self.pass.is_awaited || skipped.all(Room::is_read) {
+            return false;
+        }
+
+        let deadline = *self.pass.deadline.get_or_insert(cx.now + ROOM_TIMEOUT);
+        !cx.is_due(deadline)
     }
 
     pub(super) fn end_pass(&mut self, cx: &mut Context<impl Crypto>, error: Option<Failure>) {
