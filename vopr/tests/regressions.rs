@@ -35,6 +35,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_026_000_049, "a user reads a thread of a room that they subscribe to"),
         (180_030_002_986, "a terminal shows the removal of an encrypted file"),
         (180_026_001_002, "a dead replica keeps the shard at a release without `around_unread`"),
+        (180_048_104_451, "a device flushes its backup just after its user has returned to a room"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }
@@ -98,6 +99,8 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_030_001_090, "a repeated deletion erases a moderator's copy of an expired message"),
         (180_026_001_405, "the first entry of an encrypted room omits a member whose role then changes"),
         (180_030_002_225, "a call of the model waits for a dispute of clocks that dead nodes prolong"),
+        (180_048_104_000, "the bot has sent a deleted user's message, which expires before a rebuild"),
+        (180_048_104_360, "at a distant edge, the bridge's comparisons and searches leave no gap"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }

@@ -4,6 +4,10 @@ use std::collections::BTreeSet;
 
 use tigerchat_matrix_core::LinkStatus;
 
+/// After this many periods without a change, the two directions of a link may also be idle in turn. The scenario's periods
+/// are so short that, at a distant edge, the comparisons and searches leave no gap.
+const SATURATED_PERIODS: u64 = 10;
+
 /// A period in which neither side changes.
 #[derive(Debug, Default)]
 pub(crate) struct Rest {
@@ -25,11 +29,15 @@ impl Rest {
             return false;
         }
 
+        // Work that began after this time shows that its direction has been idle since.
+        let saturated_at = self.since + SATURATED_PERIODS * period;
+        let lag_max = now.saturating_sub(saturated_at);
+
         let is_current = |it: &LinkStatus| it.events_behind == 0 && it.state == "up";
         for link in links {
             if !is_current(link) {
                 self.idle.remove(&link.matrix_room);
-            } else if link.lag_ms == 0 {
+            } else if link.lag_ms <= lag_max {
                 self.idle.insert(link.matrix_room.clone());
             }
         }
@@ -62,5 +70,13 @@ mod tests {
         assert!(!rest.is_reached(&[link("a", 0), link("b", 0)], 100, 100));
         assert!(!rest.is_reached(&[link("a", 0), link("b", 9)], 100, 150));
         assert!(rest.is_reached(&[link("a", 9), link("b", 0)], 100, 200));
+    }
+
+    #[test]
+    fn directions_that_are_idle_in_turn_are_at_rest_only_after_a_long_time() {
+        let mut rest = Rest::begin(0, 0);
+        assert!(!rest.is_reached(&[link("a", 9)], 100, 1_000));
+        assert!(!rest.is_reached(&[link("a", 4_001)], 100, 5_000));
+        assert!(rest.is_reached(&[link("a", 9)], 100, 5_050));
     }
 }
