@@ -16,6 +16,7 @@ use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
 use crate::matrix::event::Event;
 use crate::output::Report;
+use crate::recovery::unplaced;
 use crate::{media, text};
 
 fn mapping(cx: &Context, event: &Event, kind: u8, parent: u64) -> Mapping {
@@ -30,11 +31,15 @@ fn message_of(cx: &Context, event: &str) -> Option<(u64, Mapping)> {
 }
 
 /// The message that an edit or a reaction is for. If that may still come, the relation is held.
-fn target(cx: &Context, event: &Event, id: &str) -> Option<(u64, Mapping)> {
-    if cx.mapping_of(id).is_none() && !cx.has_seen(id) {
-        queue::hold(cx, event, id);
+/// If it is gone, no later erasure would reach the relation.
+async fn target(cx: &Context, event: &Event, id: &str) -> Result<Option<(u64, Mapping)>> {
+    if cx.mapping_of(id).is_none() {
+        let is_redacted = unplaced::redact_after_target(cx, &cx.matrix_room(), event).await?;
+        if !is_redacted && !cx.has_seen(id) {
+            queue::hold(cx, event, id);
+        }
     }
-    message_of(cx, id)
+    Ok(message_of(cx, id))
 }
 
 async fn body(cx: &Context, content: &Value) -> Option<Value> {
@@ -122,7 +127,7 @@ async fn write(cx: &Context, event: &Event, content: &Value, command: Command<'_
 }
 
 async fn edit(cx: &Context, event: &Event, original: &str) -> Result {
-    let Some((seq, message)) = target(cx, event, original) else { return Ok(()) };
+    let Some((seq, message)) = target(cx, event, original).await? else { return Ok(()) };
     let content = &text::new_content(event.content(), message.parent > 0);
     let Some(mut body) = body(cx, content).await else { return Ok(()) };
     if text::is_file(content)
@@ -140,7 +145,7 @@ async fn edit(cx: &Context, event: &Event, original: &str) -> Result {
 pub(super) async fn reaction(cx: &Context, event: &Event) -> Result {
     let emoji = event.content()["m.relates_to"]["key"].as_str();
     let (Some(("m.annotation", id)), Some(emoji)) = (event.relation(), emoji) else { return Ok(()) };
-    let Some((seq, _)) = target(cx, event, id) else { return Ok(()) };
+    let Some((seq, _)) = target(cx, event, id).await? else { return Ok(()) };
     let mapping =
         Some(Mapping { reaction: reaction_of(&event.sender, emoji), ..mapping(cx, event, REACTION, seq) });
     let members = json!({"seq": seq, "emoji": emoji});

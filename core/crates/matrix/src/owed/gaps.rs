@@ -56,6 +56,12 @@ impl Gap {
         }
     }
 
+    /// The event that an unmapped erasure has meant may still be fetched, and a rebuild may see it first.
+    fn end_redaction(&mut self, has_unplaced: bool) {
+        self.redacting = 0;
+        self.is_waiting |= self.unmapped > 0 && !has_unplaced;
+    }
+
     fn open_if_waiting(&mut self) {
         if self.is_waiting {
             self.open_for_unmapped();
@@ -158,7 +164,8 @@ pub(crate) async fn redact_page(cx: &Context) -> Result {
 
     if page.is_empty() {
         unplaced::redact_with_room(cx).await?;
-        cx.update(|it| it.gap.redacting = 0);
+        let has_unplaced = unplaced::has_any(cx);
+        cx.update(|it| it.gap.end_redaction(has_unplaced));
     }
     cx.wake_direction(Direction::ToMatrix);
     Ok(())
@@ -172,6 +179,18 @@ pub(crate) fn holds_link(cx: &Context) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_event_that_a_rebuild_finds_after_the_redaction_opens_the_gap_again() {
+        let mut gap = Gap::default();
+        gap.note_erasure(60, 20, true);
+        gap.settled = gap.end;
+        gap.end_redaction(false);
+        assert!(!gap.is_due());
+
+        gap.open_if_waiting();
+        assert!(gap.is_due());
+    }
 
     #[test]
     fn a_new_erasure_within_a_settled_gap_opens_it_again() {

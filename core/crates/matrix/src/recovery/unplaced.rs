@@ -73,7 +73,7 @@ fn keep_with_target(cx: &Context, event: &Event) {
 }
 
 /// Redacts a Matrix user's edit or reaction that has no entry, and whose message is redacted. Returns whether it is one.
-pub(super) async fn redact_after_target(cx: &Context, room: &str, event: &Event) -> Result<bool> {
+pub(crate) async fn redact_after_target(cx: &Context, room: &str, event: &Event) -> Result<bool> {
     let target = match event.relation() {
         Some(("m.replace", target)) => target,
         // The message may only have expired, which spares the reactions of an existing Matrix room's own users.

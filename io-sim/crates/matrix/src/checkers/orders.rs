@@ -47,6 +47,7 @@ fn order_for(end: &End<'_>, event: &Event) -> Option<&'static str> {
 
     if entries.clone().any(|seq| end.was_erased(room, seq))
         || end.has_lost_redaction(event)
+        || follows_removed_message(end, room, event)
         || (run.ledger.obstacles.deletes_user && concerns_deleted_user)
         || run.ledger.obstacles.deleted_matrix_user == Some(&event.sender)
         || (event.kind == REACTION && parents.iter().any(|it| was_withdrawn(end, room, *it, event)))
@@ -60,6 +61,15 @@ fn order_for(end: &End<'_>, event: &Event) -> Option<&'static str> {
     } else {
         was_breach(end, room, event).then_some("redactions after a breach")
     }
+}
+
+/// A message that is removed in Matrix takes its edits with it, and its reactions in a room that the bridge has created.
+/// That holds also if it never had an entry, which a rebuild cannot tell.
+fn follows_removed_message(end: &End<'_>, room: usize, event: &Event) -> bool {
+    let is_created = !(room == LOBBY && end.run.adopts);
+    let target = event.relation("m.replace").or(event.relation("m.annotation").filter(|_| is_created));
+    let message = target.and_then(|id| end.run.homeserver.rooms.find(id));
+    message.is_some_and(|it| it.redacted_by.is_some())
 }
 
 pub(super) fn is_of_deleted_user(event: &Event) -> bool {

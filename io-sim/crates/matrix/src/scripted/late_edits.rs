@@ -5,7 +5,10 @@ use serde_json::json;
 
 use super::expired::{another_event_arrives, earlier_entries_expire, the_rebuild_has_ended};
 use super::gaps::{hide, the_gap_can_be_filled};
-use super::{SENDER, Script, Step, check, last_message_has_crossed, sender_joins_and_writes, sender_writes};
+use super::{
+    SENDER, Script, Step, check, last_message_has_crossed, sender_joins_and_writes, sender_writes,
+    the_database_is_lost,
+};
 use crate::homeserver::rooms::Event;
 use crate::ledger::LOBBY;
 
@@ -25,12 +28,17 @@ fn begin(seed: u64, later_steps: &[Step]) -> Box<dyn Application> {
     Box::new(Script::with_retention(seed, steps, true))
 }
 
-fn an_edit_is_missed_and_its_message_is_erased(script: &mut Script, _: &mut dyn Network) -> bool {
-    let message = script.last_event_of_sender().id.clone();
+fn edit_of(script: &mut Script, message: &str) -> Event {
     let text = script.run.draft(LOBBY, SENDER, true);
     let mut edit = script.message(&format!("* {text}"));
     edit.content["m.new_content"] = json!({"msgtype": "m.text", "body": text});
     edit.content["m.relates_to"] = json!({"rel_type": "m.replace", "event_id": message});
+    edit
+}
+
+fn an_edit_is_missed_and_its_message_is_erased(script: &mut Script, _: &mut dyn Network) -> bool {
+    let message = script.last_event_of_sender().id.clone();
+    let edit = edit_of(script, &message);
     hide(script, edit);
 
     let seq = script.run.host.entries_of(&message)[0];
@@ -72,4 +80,29 @@ fn it_is_redacted_if_the_rebuild_sees_it_first() {
     }
 
     check(|seed, _| begin(seed, &[it_arrives_while_the_bridge_is_down]));
+}
+
+#[test]
+fn it_is_redacted_if_a_transaction_announces_it_after_the_rebuild() {
+    fn a_second_edit_is_announced(script: &mut Script, _: &mut dyn Network) -> bool {
+        let erased = script.run.homeserver.rooms.events.iter().find(|it| !it.is_visible());
+        let message = erased.expect("a step has waited for it").id.clone();
+        let edit = edit_of(script, &message);
+        script.run.homeserver.rooms.store(edit);
+        true
+    }
+
+    fn the_second_edit_is_redacted(script: &mut Script, _: &mut dyn Network) -> bool {
+        !script.last_event_of_sender().is_visible()
+    }
+
+    const STEPS: &[Step] = &[
+        the_database_is_lost,
+        the_rebuild_has_ended,
+        a_second_edit_is_announced,
+        the_second_edit_is_redacted,
+        the_gap_can_be_filled,
+        another_event_arrives,
+    ];
+    check(|seed, _| begin(seed, STEPS));
 }
