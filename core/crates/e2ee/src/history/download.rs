@@ -63,6 +63,8 @@ impl Vault {
         self.state.cursor = 0;
         self.state.skipped.clear();
         self.state.is_complete = false;
+        // The pass may be beyond the buckets that this has marked.
+        self.pass.position.clear();
     }
 
     /// The next upload replaces those of its texts that no other piece has.
@@ -97,6 +99,9 @@ impl Vault {
                     room => {
                         room.into_iter().for_each(Room::drop_copies);
                         self.state.skipped.insert(name.clone());
+                        if is_late {
+                            self.pass.deadline = Some(cx.now);
+                        }
                     }
                 }
                 download.rooms.remove(&name);

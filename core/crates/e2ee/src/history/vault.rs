@@ -80,7 +80,7 @@ pub(super) struct Pass {
     /// A command waits for its end.
     is_awaited: bool,
     /// When it stops waiting for skipped rooms.
-    deadline: Option<u64>,
+    pub(super) deadline: Option<u64>,
 }
 
 pub(crate) struct Vault {
