@@ -189,7 +189,12 @@ impl World<'_> {
         let is_misled = |place: &Place| {
             let had_bad_read = self.processes[*place].disk.as_ref().is_some_and(Disk::had_bad_read);
             let Some(replica) = self.replica(*place).filter(|_| had_bad_read) else { return false };
-            replica.observe().status == Status::RecoveringHead && replica.members().voters().count() == 2
+            let is_stuck = replica.observe().status == Status::RecoveringHead;
+
+            // A primary would tell it its head.
+            let primary = self.primary_of(self.shard_at(*place)).and_then(|it| self.replica(it));
+            let has_primary = primary.is_some_and(|it| it.observe().status == Status::Normal);
+            is_stuck && !has_primary && replica.members().voters().count() == 2
         };
 
         if let Some(place) = (0..self.processes.len()).find(is_misled) {
