@@ -101,6 +101,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_030_002_225, "a call of the model waits for a dispute of clocks that dead nodes prolong"),
         (180_048_104_000, "the bot has sent a deleted user's message, which expires before a rebuild"),
         (180_048_104_360, "at a distant edge, the bridge's comparisons and searches leave no gap"),
+        (180_048_200_095, "an edge lists devices before a new shard has told its release"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }
@@ -197,4 +198,9 @@ fn runs_with_a_shared_cache_budget_pass() {
     for seed in 0..8 {
         assert_eq!(judge_simulation(&Simulation::named("caches", seed).unwrap()), None, "seed {seed}");
     }
+}
+
+#[test]
+fn a_rebuild_may_redact_the_edit_of_a_removed_message_that_never_had_an_entry() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_048_200_137).unwrap()), None);
 }
