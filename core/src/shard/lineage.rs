@@ -343,3 +343,21 @@ impl Lineage {
         Some(ops)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::splits::Split;
+    use crate::types::TenantId;
+
+    #[test]
+    fn a_new_shard_inherits_the_unseen_forks_that_its_source_had_before_the_split() {
+        let forks = [(10, 1), (20, 2), (5, 3)].map(|(op, id)| Fork::new(ShardId(1), op, ClusterId(id)));
+        let lineage = Lineage(forks.into());
+        let split =
+            Split { tenant: TenantId(1), from: ShardId(1), to: ShardId(2), span: (0, 1), op: 30, forks: 2 };
+
+        let lowest_since = |seen| lineage.before_split(ClusterId(seen), &split);
+        assert_eq!([9, 1, 2, 3].map(lowest_since), [Some(10), Some(20), None, None]);
+    }
+}

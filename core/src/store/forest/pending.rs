@@ -115,3 +115,21 @@ impl Forest {
         through
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chat::forest_shape;
+    use crate::chat::tests::LAYOUT;
+    use crate::shard::limits::Limits;
+
+    #[test]
+    fn erasures_are_done_up_to_the_op_before_the_oldest_deferred_one() {
+        let mut forest = Forest::new(forest_shape(&Limits::tiny(), &LAYOUT));
+        forest.defer_erasures(Some(10));
+        forest.defer_erasures(None);
+
+        assert_eq!(forest.apply_erasures(16), 9);
+        assert_eq!(forest.apply_erasures(32), 32);
+    }
+}

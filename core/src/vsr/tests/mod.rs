@@ -24,6 +24,7 @@ mod leadership;
 mod log;
 mod maintenance;
 mod members;
+mod mirror_sources;
 mod mirrors;
 mod peers;
 mod reads;

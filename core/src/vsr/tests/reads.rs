@@ -209,3 +209,23 @@ fn a_query_is_dropped_when_no_replica_has_one_of_its_blocks() {
     stored.turn();
     assert!(stored.one.reads.parked() == 0 && !sends(&stored.effects, Command::Answer));
 }
+
+#[test]
+fn blocks_that_are_read_ahead_are_kept_until_the_query_needs_them() {
+    let mut stored = Stored::at(129);
+    ask(&mut stored, 1, 1, 100);
+    stored.turn();
+
+    let mut read = Vec::new();
+    let mut most_at_once = 0;
+    while let Some(newest) = stored.waits().pop() {
+        assert!(!read.contains(&newest), "{newest:?} again");
+        read.push(newest);
+        most_at_once = most_at_once.max(stored.asked.len());
+
+        stored.asked.rotate_right(1);
+        stored.complete();
+        stored.turn();
+    }
+    assert!(most_at_once > 1 && sends(&stored.effects, Command::Answer), "{read:?}");
+}
