@@ -1,7 +1,7 @@
-//! The build that contains all mutants. It rewrites a copy of the sources, drops sites that do not compile,
-//! and builds the core tests and `vopr`.
+//! The build that contains the selected mutants. It rewrites a copy of the sources, drops sites that do not
+//! compile, and builds the core tests and `vopr`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ use crate::cargo_output;
 use crate::repository::Outcome;
 use crate::scratch_copy::{ScratchCopy, build_folder, write_atomically};
 
-/// The mutated paths. All are in the build, whichever are sampled.
+/// The paths that can be mutated.
 pub(crate) const FOLDERS: [&str; 6] = [
     "core/src/vsr",
     "core/src/store",
@@ -45,10 +45,23 @@ struct File {
     numbers: Vec<Option<u32>>,
 }
 
-/// The mutants and the executables that contain them.
+impl File {
+    /// Its text with a switch at each of `points`. Other sites get none, because switches slow the compiler down.
+    fn rewrite(&self, points: &BTreeSet<u32>) -> Rewritten {
+        let numbers = self.numbers.iter().map(|number| number.filter(|point| points.contains(point)));
+        self.source.rewrite(&Vec::from_iter(numbers))
+    }
+}
+
+/// Chooses the mutants to build and test.
+pub(crate) type Select<'a> = &'a dyn Fn(Vec<Mutant>) -> Vec<Mutant>;
+
+/// The mutants, and the executables that contain the selected ones.
 #[derive(Debug)]
 pub(crate) struct Build {
+    /// All mutants but those that are known not to compile.
     pub(crate) mutants: Vec<Mutant>,
+    pub(crate) selected: Vec<Mutant>,
     pub(crate) dropped: usize,
     /// The test binaries of core.
     pub(crate) tests: Vec<Program>,
@@ -133,7 +146,7 @@ pub(crate) fn list(root: &Path) -> Outcome<Vec<Mutant>> {
 }
 
 impl Build {
-    pub(crate) fn new(root: &Path) -> Outcome<Self> {
+    pub(crate) fn new(root: &Path, select: Select<'_>) -> Outcome<Self> {
         let copy = ScratchCopy::new(root, "mutants")?;
         let mut files = files(root)?;
         let written = |path: &str| {
@@ -145,13 +158,15 @@ impl Build {
         let lib = fs::read_to_string(root.join("core/src/lib.rs"))?;
         copy.write("core/src/lib.rs", format!("{lib}\npub mod mutant;\n").as_bytes())?;
         copy.write("core/src/mutant.rs", include_bytes!("mutant.rs"))?;
+
         let all = mutants(&files).len();
         let known = build_folder(root).join("mutants/unfit.json");
         drop_cached_unfit(&known, &mut files);
-        settle(&copy, &mut files)?;
+        let selected = settle(&copy, &mut files, select)?;
         keep_unfit(&known, &files)?;
         let mutants = mutants(&files);
-        eprintln!("{} mutants; {} more do not compile", mutants.len(), all - mutants.len());
+        eprintln!("building {} of {} mutants", selected.len(), mutants.len());
+
         let tests = tests(&copy)?;
         let built = copy.cargo().args(["build", "--quiet", "--package", "vopr"]).output()?;
         if !built.status.success() {
@@ -160,22 +175,24 @@ impl Build {
         let swarm = copy.target.join("debug").join(format!("vopr{}", std::env::consts::EXE_SUFFIX));
         let swarm = Program::new("swarm".to_owned(), swarm)?;
         let dropped = all - mutants.len();
-        Ok(Self { mutants, dropped, tests, swarm, folder: copy.tree.join("core") })
+        Ok(Self { mutants, selected, dropped, tests, swarm, folder: copy.tree.join("core") })
     }
-}
 
-impl Build {
     pub(crate) fn programs(&self) -> impl Iterator<Item = &Program> {
         self.tests.iter().chain([&self.swarm])
     }
 }
 
-/// Rewrites the files until they compile, each time dropping the sites that caused errors.
-fn settle(copy: &ScratchCopy, files: &mut [File]) -> Outcome<()> {
+/// Rewrites the selected sites until they compile, and returns their mutants. Each attempt drops the sites that
+/// caused errors and selects again, so a sample keeps its size.
+fn settle(copy: &ScratchCopy, files: &mut [File], select: Select<'_>) -> Outcome<Vec<Mutant>> {
     for _ in 0..ATTEMPTS {
+        let selected = select(mutants(files));
+        let points = BTreeSet::from_iter(selected.iter().map(|mutant| mutant.point));
+
         let mut rewritten = BTreeMap::new();
         for (index, file) in files.iter().enumerate() {
-            let new = file.source.rewrite(&file.numbers);
+            let new = file.rewrite(&points);
             copy.write(&file.path, new.text.as_bytes())?;
             rewritten.insert(file.path.clone(), (index, new));
         }
@@ -184,8 +201,9 @@ fn settle(copy: &ScratchCopy, files: &mut [File]) -> Outcome<()> {
             .args(["check", "--quiet", "--package", "tigerchat-core", "--message-format", "json"])
             .output()?;
         if checked.status.success() {
-            return Ok(());
+            return Ok(selected);
         }
+
         let problems = cargo_output::error_sites(&checked.stdout, |file, byte| {
             let (index, new): &(usize, Rewritten) = rewritten.get(file)?;
             Some((*index, new.site_at(byte)?))
@@ -253,4 +271,19 @@ fn tests(copy: &ScratchCopy) -> Outcome<Vec<Program>> {
         return Err(String::from_utf8_lossy(&built.stderr).into());
     }
     cargo_output::programs(&built.stdout).into_iter().map(|(name, path)| Program::new(name, path)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_selected_sites_get_a_switch() {
+        let files = files(&crate::repository::root()).unwrap();
+        let selected = mutants(&files).swap_remove(1000);
+        let points = BTreeSet::from([selected.point]);
+
+        let changed = files.iter().filter(|file| file.rewrite(&points).text.contains("crate::mutant::"));
+        assert_eq!(Vec::from_iter(changed.map(|file| &file.path)), [&selected.file]);
+    }
 }

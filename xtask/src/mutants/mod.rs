@@ -1,7 +1,7 @@
 //! `cargo xtask mutants`: mutation testing of replication and storage (the paths in `build::FOLDERS`).
 //!
-//! All mutants are in one build and selected by an environment variable. One build per mutant would take
-//! days.
+//! The mutants of a run are in one build and switched by an environment variable. One build per mutant would
+//! take days.
 
 mod build;
 mod reach;
@@ -30,8 +30,8 @@ const HELP: &str = "\
 cargo xtask mutants [--dir DIR]... [--sample N] [--seed S] [--only TEXT] [--seeds N] [--jobs N] [--minutes N]
                     [--quick] [--missed] [--list] [--json]
 
-Runs mutation tests on replication and storage. All mutants are compiled into one build of a copy of the
-tracked files. Each runs against the core tests that reach it and, if those pass, against the simulator.
+Runs mutation tests on replication and storage. The selected mutants are compiled into one build of a copy of
+the tracked files. Each runs against the core tests that reach it and, if those pass, against the simulator.
 Prints every survivor, and fails if fewer than 95 % are caught. Timeouts count as neither caught nor survived.
 
 Verdicts are cached in mutants.json in the build directory while the binaries are unchanged, so an
@@ -144,19 +144,20 @@ fn test_mutants(options: &Options) -> Outcome<bool> {
         }
         return Ok(true);
     }
-    let build = Build::new(&root)?;
+
     let kept = build_folder(&root).join("mutants.json");
+    let missed = options.missed.then(|| Results::load(&kept, BTreeSet::new()).missed());
+    let build = Build::new(&root, &|mutants| choose(options, mutants, &equivalent, missed.as_ref()))?;
+
     let results = Results::load(&kept, build.programs().map(|program| program.digest.clone()).collect());
-    let missed = options.missed.then(|| results.missed());
-    let chosen = choose(options, build.mutants.clone(), &equivalent, missed.as_ref());
     let folder = build_folder(&root).join("mutants/scratch");
     let began = Instant::now();
     let results = Mutex::new(results);
-    test_all(&build, options, &chosen, &results, &folder)?;
+    test_all(&build, options, &results, &folder)?;
     let results = results.into_inner().map_err(|_| "a worker panicked")?;
     let known =
         equivalent.keys().filter(|name| build.mutants.iter().any(|mutant| mutant.name == **name)).count();
-    let report = results.report(&chosen, options.seeds, &build, known, began.elapsed());
+    let report = results.report(options.seeds, &build, known, began.elapsed());
     for name in equivalent.keys().filter(|name| !build.mutants.iter().any(|mutant| mutant.name == **name)) {
         eprintln!("vopr/mutants.txt lists an unknown mutant: {name}");
     }
@@ -194,17 +195,14 @@ fn sample_key(seed: u64, mutant: &Mutant) -> impl Ord + use<> {
     Sha256::digest(format!("{seed} {}", mutant.name))
 }
 
-fn test_all(
-    build: &Build,
-    options: &Options,
-    chosen: &[Mutant],
-    results: &Mutex<Results>,
-    folder: &Path,
-) -> Outcome<()> {
+fn test_all(build: &Build, options: &Options, results: &Mutex<Results>, folder: &Path) -> Outcome<()> {
     let waiting: Vec<&Mutant> = {
         let results = results.lock().map_err(|_| "a worker panicked")?;
-        let mut waiting: Vec<&Mutant> =
-            chosen.iter().filter(|mutant| results.get(&mutant.name, options.seeds).is_none()).collect();
+        let mut waiting: Vec<&Mutant> = build
+            .selected
+            .iter()
+            .filter(|mutant| results.get(&mutant.name, options.seeds).is_none())
+            .collect();
         // Test in sample order, so that an interrupted run still has an unbiased sample.
         waiting.sort_by_cached_key(|mutant| sample_key(options.seed, mutant));
         waiting

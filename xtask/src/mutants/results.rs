@@ -151,17 +151,10 @@ impl Results {
         caught.map(|entry| entry.by.as_str()).collect()
     }
 
-    pub(crate) fn report(
-        &self,
-        chosen: &[Mutant],
-        seeds: u64,
-        build: &Build,
-        equivalent: usize,
-        took: Duration,
-    ) -> Report {
+    pub(crate) fn report(&self, seeds: u64, build: &Build, equivalent: usize, took: Duration) -> Report {
         let entries: Vec<Entry> =
-            chosen.iter().filter_map(|mutant| self.get(&mutant.name, seeds).cloned()).collect();
-        let waiting = chosen.len() - entries.len();
+            build.selected.iter().filter_map(|mutant| self.get(&mutant.name, seeds).cloned()).collect();
+        let waiting = build.selected.len() - entries.len();
         let (all, dropped) = (build.mutants.len(), build.dropped);
         let idle = build.mutants.iter().filter(|mutant| mutant.mutation.idle).count();
         Report { entries, waiting, all, dropped, idle, equivalent, seconds: took.as_secs() }
@@ -212,7 +205,7 @@ impl fmt::Display for Report {
         writeln!(
             f,
             "{} of {} mutants caught ({}.{} %), {swarm} only by the simulator; {} timed out; {} s\n\
-             {} mutants in the build ({} excluded by rule, {} equivalent); {} more do not compile; {} selected but not tested",
+             {} mutants ({} excluded by rule, {} equivalent); {} more are known not to compile; {} selected but not tested",
             self.caught(),
             self.ended(),
             permille / 10,
