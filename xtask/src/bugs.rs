@@ -41,7 +41,7 @@ run resumes. The final table has a column for each mode that has run on the curr
   --seeds N     Seeds to try before a bug counts as a survivor [default: 2000; 20000 with --deep]
   --deep        Only the deep bugs, all in one swarm
   --unasserted  Compile out core's assertions, so that the checkers alone must find each bug
-  --tests       Run the core tests of each bug's hazard (h14_…) instead of the simulator
+  --tests       Run the core tests of each bug's hazard (h14_…) and `Test:` header instead of the simulator
   --incremental Use the test profile, which builds sooner after an edit and runs more slowly
   --build       Only build the switches, to replay a seed with one
   --list        List the bugs and their hazards
@@ -60,6 +60,9 @@ struct Options {
     task: Task,
 }
 
+/// The `Test:` header of a bug that no test of core is known to detect.
+const NO_TEST: &str = "none";
+
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Task {
     #[default]
@@ -72,7 +75,9 @@ impl Options {
     fn asks_for(&self, bug: &Bug) -> bool {
         if self.tests {
             // The tests of `core` do not reach the crates for encryption and Matrix, which are in its folder.
-            return ["+++ b/core/src/", "+++ b/core/crates/protocol/"].iter().any(|it| bug.diff.contains(it));
+            let is_in_core =
+                ["+++ b/core/src/", "+++ b/core/crates/protocol/"].iter().any(|it| bug.diff.contains(it));
+            return is_in_core && bug.test.as_deref() != Some(NO_TEST);
         }
         bug.deep.is_some() == self.deep || !self.only.is_empty()
     }
@@ -93,6 +98,8 @@ struct Bug {
     plan: String,
     /// For a bug that a normal swarm may miss, how often it is triggered.
     deep: Option<String>,
+    /// A core test that detects it, if no test of its hazard does.
+    test: Option<String>,
 }
 
 impl Bug {
@@ -217,7 +224,7 @@ fn search_all(options: &Options) -> Outcome<bool> {
     }
     for bug in others.iter().filter(|_| options.tests) {
         println!(
-            "{:<34} {:<10}      -  skipped (not in core; only the simulator covers it)",
+            "{:<34} {:<10}      -  skipped (no test of core; only the simulator covers it)",
             bug.name, bug.hazard
         );
     }
@@ -324,7 +331,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Reads the patches. Each has `Hazard:`, `Bug:` and `Expected:` headers, and optionally `Plan:` and `Deep:`.
+/// Reads the patches. Each has `Hazard:`, `Bug:` and `Expected:` headers, and optionally `Plan:`, `Deep:` and `Test:`.
 fn read_bugs(folder: &Path) -> Outcome<Vec<Bug>> {
     let mut bugs = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -342,10 +349,11 @@ fn read_bugs(folder: &Path) -> Outcome<Vec<Bug>> {
         let (hazard, what, expected) = (field("Hazard:")?, field("Bug:")?, field("Expected:")?);
         let plan = field("Plan:").unwrap_or_else(|_| "swarm".into());
         let deep = field("Deep:").ok();
+        let test = field("Test:").ok();
         let name = patch.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let diff = &text[text.find("diff --git").ok_or(format!("{} has no diff", patch.display()))?..];
         let diff = format!("{plan}\n{diff}");
-        bugs.push(Bug { name, patch, diff, hazard, what, expected, plan, deep });
+        bugs.push(Bug { name, patch, diff, hazard, what, expected, plan, deep, test });
     }
     bugs.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(bugs)
@@ -391,6 +399,7 @@ mod tests {
             expected: String::new(),
             plan: "swarm".into(),
             deep: None,
+            test: None,
         }
     }
 

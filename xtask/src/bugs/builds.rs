@@ -283,12 +283,14 @@ impl<'a> Builds<'a> {
         failures(swarm, Some(all.as_str()).filter(|all| !all.is_empty()), &arguments)
     }
 
-    /// Runs the core tests of the bug's hazard. Tests that also fail without the bug do not count.
+    /// Runs the core tests of the bug's hazard, and the one that it names. Tests that also fail without the bug do not count.
     fn test(&self, programs: &[PathBuf], switch: Option<&str>, bug: &Bug) -> Outcome<Finding> {
         let hazard = format!("{}_", bug.hazard.to_lowercase());
+        let filters = Vec::from_iter([hazard.as_str()].into_iter().chain(bug.test.as_deref()));
+
         let mut all = Vec::new();
         for (program, sound) in programs.iter().zip(&self.programs) {
-            let ended = self.run(program, switch, &[&hazard])?;
+            let ended = self.run(program, switch, &filters)?;
             let failed = failed_tests(&ended.0);
             if failed.is_empty() && !ended.1 {
                 return Ok(Finding::Broken(format!(

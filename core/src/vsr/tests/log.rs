@@ -163,6 +163,18 @@ fn h04_a_durable_entry_counts_only_if_the_headers_link_to_it() {
 }
 
 #[test]
+fn h04_a_deferred_acknowledgement_covers_only_durable_entries() {
+    let mut one = replica(1);
+    know_log(&mut one, 3);
+    make_durable(&mut one, 1);
+    one.timers.set(Timer::Resend, one.now.mono);
+
+    let headers = sent_by(|effects| one.advance_durable(effects));
+    let sent = Vec::from_iter(headers.iter().map(|header| (header.command(), header.op.get())));
+    assert_eq!(sent, [(Command::PrepareOk, 1)]);
+}
+
+#[test]
 fn h07_only_the_primary_has_a_heartbeat() {
     for (from, commit) in [(0, 1), (2, 0)] {
         let mut one = replica(1);
