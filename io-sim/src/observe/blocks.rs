@@ -21,6 +21,15 @@ impl World<'_> {
         members.max_by_key(|it| it.observe().commit)?.machine().blocked(tenant, &mut self.blocks_of(shard))
     }
 
+    /// Whether some shard's copy of a tenant's blocks names other users than the first shard's list.
+    pub(crate) fn has_stale_block_copy(&self, tenant: TenantId) -> bool {
+        let directory = &self.cluster.seen.directory;
+        let shards = directory.tenant(tenant).into_iter().flat_map(|it| &it.shards);
+        let lists = shards.filter_map(|shard| self.blocked_on(*shard, tenant));
+        let names = lists.map(|list| Vec::from_iter(list.into_iter().map(|it| it.0)));
+        Vec::from_iter(names).windows(2).any(|pair| pair[0] != pair[1])
+    }
+
     /// Call it before a version of the directory becomes the newest. A later block may lack a copy until its client retries.
     pub(crate) fn note_blocks_before_fork(&mut self, new: &Directory) {
         let old = self.cluster.seen.directory.clone();

@@ -8,6 +8,7 @@ use tigerchat_client_sim::views::ViewStatus;
 use tigerchat_client_sim::{Client, Error};
 use tigerchat_core::types::Instant;
 
+use super::blocks::BlockChange;
 use super::calls::Calls;
 use super::device::Device;
 use super::feed::Follower;
@@ -35,6 +36,7 @@ pub(super) struct App {
     pub(super) followers: Vec<Follower>,
     pub(super) timelines: Vec<TimelineScreen>,
     pub(super) inboxes: Vec<InboxScreen>,
+    pub(super) block_changes: Vec<BlockChange>,
     audit: Option<Audit>,
     has_started: bool,
 }
@@ -61,6 +63,7 @@ impl App {
             followers: Vec::new(),
             timelines: Vec::new(),
             inboxes: Vec::new(),
+            block_changes: Vec::new(),
             audit: None,
             has_started: false,
         }
@@ -208,6 +211,9 @@ impl App {
         let now = turn.now();
         let mut has_acted = audit.read_at.take_if(|at| *at <= now).is_some();
         if has_acted {
+            if audit.differs_since.is_some() {
+                self.repeat_block_change(turn);
+            }
             self.device.proxy.push_probes();
             let mut rooms = BTreeMap::from_iter(self.timelines.iter().map(|it| (it.room, false)));
             rooms.extend(self.followers.iter().map(|it| (it.room, true)));

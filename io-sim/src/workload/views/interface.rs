@@ -6,7 +6,7 @@ use tigerchat_client_sim::{Client, Commands, InboxSettings, ListQuery, NotifyLev
 use super::app::App;
 use super::timeline::UNREAD_READER;
 use super::turn::Turn;
-use super::{BACKEND, POPUP, USERS};
+use super::{POPUP, USERS};
 
 /// The methods that would disturb the run, or need what it lacks. The proxy refuses them in place of the edge.
 pub(super) const WITHHELD: [&str; 13] = [
@@ -69,16 +69,6 @@ impl App {
     pub(super) fn signal(&mut self, turn: &Turn<'_, '_>, room: &str) {
         let body = signal_body(self.name, room);
         self.call(turn, "signal", json!({"room": room, "body": body}), |it| it.signal(room, &body));
-    }
-
-    pub(super) fn change_blocks(&mut self, turn: &mut Turn<'_, '_>) {
-        let others = Vec::from_iter(USERS.into_iter().chain([BACKEND]).filter(|it| *it != self.name));
-        let user = turn.pick(&others);
-        if turn.percent(63) {
-            self.call(turn, "block", json!({"user": user}), |it| it.block(user));
-        } else {
-            self.call(turn, "unblock", json!({"user": user}), |it| it.unblock(user));
-        }
     }
 
     pub(super) fn change_inbox(&mut self, turn: &mut Turn<'_, '_>, room: &str) {

@@ -5,6 +5,7 @@
 
 mod app;
 mod attempts;
+mod blocks;
 mod calls;
 mod conduct;
 mod device;
