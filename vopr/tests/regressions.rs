@@ -102,6 +102,8 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_048_104_000, "the bot has sent a deleted user's message, which expires before a rebuild"),
         (180_048_104_360, "at a distant edge, the bridge's comparisons and searches leave no gap"),
         (180_048_200_095, "an edge lists devices before a new shard has told its release"),
+        (180_048_201_110, "an unblock times out after it has reached only the first shard"),
+        (180_048_202_030, "the operator loses its session while it repeats a room's deletion"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }

@@ -106,6 +106,11 @@ impl<'a, 'w> Console<'a, 'w> {
         None
     }
 
+    /// Whether an earlier session may have executed the last command to this shard.
+    pub(crate) fn has_resent(&self, shard: ShardId) -> bool {
+        self.sessions.get(&shard).is_some_and(|it| it.was_resent)
+    }
+
     /// Returns the outcome of the pending request, or sends the request again.
     fn poll(&mut self, shard: ShardId, command: &[u8]) -> Option<Outcome> {
         let primary = self.primary(shard)?;

@@ -212,6 +212,9 @@ impl Console<'_, '_> {
                 let outcome = self
                     .execute(*shard, command)
                     .ok_or_else(|| Unreadable("the shard does not answer".into()))?;
+                if outcome.error.is_some() && self.has_resent(*shard) {
+                    self.world.doubt_model_repeat(command);
+                }
                 self.world.end_model_repeat(*shard, command, &outcome);
                 Ok(outcome.error)
             }

@@ -23,6 +23,8 @@ pub(crate) struct OperatorSession {
     asked: Option<(u64, u64)>,
     /// The same for the last executed request, which a new primary may not know yet.
     done: Option<(u64, u64)>,
+    /// The latest request was also sent in an earlier session, which may have executed it.
+    pub(crate) was_resent: bool,
 }
 
 /// The operator's next action.
@@ -36,7 +38,7 @@ pub(crate) enum Next {
 
 impl OperatorSession {
     pub(crate) fn of(client: EdgeId) -> Self {
-        Self { client, asked: None, done: None }
+        Self { client, asked: None, done: None, was_resent: false }
     }
 
     /// Decides from the primary's session table.
@@ -61,6 +63,7 @@ impl OperatorSession {
                 known.reply(number).map(|reply| reply.outcomes.clone()).unwrap_or_default(),
             );
         }
+        self.was_resent = self.asked.is_some_and(|(of, _)| of != session || self.was_resent);
         self.asked = Some((session, number));
         Next::Send(RequestKind::Commands, (session, number))
     }

@@ -314,6 +314,12 @@ impl World<'_> {
         }
     }
 
+    pub(crate) fn doubt_model_repeat(&mut self, command: &[u8]) {
+        if let Some((index, _)) = self.model_repeat(command) {
+            self.tell_model(index, Workload::doubt_repeat);
+        }
+    }
+
     pub(crate) fn end_model_repeat(&mut self, shard: ShardId, command: &[u8], outcome: &Outcome) {
         if let Some((index, repeat)) = self.model_repeat(command) {
             self.api().workloads[index].end_repeat(reply(shard, &repeat, outcome));

@@ -90,6 +90,13 @@ impl Workload {
         self.forks.repeat = (is_of_scene && self.deletion.is_none()).then_some(call);
     }
 
+    /// Reports that the command's refusal may be due to its own first attempt, whose result the operator has missed.
+    pub fn doubt_repeat(&mut self, now: u64) {
+        if self.forks.repeat.is_some() {
+            self.give_up_scene("model-repeat-unanswered", now);
+        }
+    }
+
     /// Reports the command's result or its refusal.
     pub fn end_repeat(&mut self, outcome: Result<Value, Value>) {
         if let Some(call) = self.forks.repeat.take().filter(|_| outcome.is_ok()) {
