@@ -263,10 +263,10 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Advances the first reads that wait for blocks. If the state is lost they are dropped, and
-    /// the edge asks another replica.
+    /// Advances the first reads that wait for blocks. If the state is lost, or a mirror has become stale, they are
+    /// dropped, and the edge asks another replica.
     pub(in crate::vsr) fn queries_turn(&mut self, effects: &mut Effects) {
-        if self.state_lost {
+        if self.reads.parked() > 0 && self.refuses_reads() {
             return self.reads.drop_parked();
         }
         let mut queries = self.reads.take_parked();
