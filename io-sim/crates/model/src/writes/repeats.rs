@@ -31,6 +31,7 @@ pub(super) fn judge(state: &State, write: Write<'_>, result: &Value) -> Verdict<
             let standing = room.standing_mut(user);
             standing.hidden = None;
             standing.is_silenced = false;
+            standing.only_mentions = false;
             apply(&mut next, write, result)?;
         }
         _ => apply(&mut next, write, result)?,
