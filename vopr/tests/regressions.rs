@@ -104,6 +104,9 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_048_200_095, "an edge lists devices before a new shard has told its release"),
         (180_048_201_110, "an unblock times out after it has reached only the first shard"),
         (180_048_202_030, "the operator loses its session while it repeats a room's deletion"),
+        (180_048_302_550, "a mirror becomes stale while a read waits for a corrupt block"),
+        (180_048_302_620, "a repeated departure clears the level `mentions`, and its user is added again"),
+        (180_048_304_655, "a homeserver loses a redaction of an event that a user had failed to redact"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }

@@ -60,7 +60,9 @@ pub(crate) fn note_read(cx: &Context, page: &Timeline) {
     for name in [SENT, REDACTED] {
         let Some(anchor) = anchors(cx).get(name) else { continue };
         let shows = |it: &Event| {
-            if name == SENT { it.id == anchor.event } else { it.redacts() == Some(&anchor.event) }
+            // A user's redaction of the same event may be older than the bridge's, and may have had no effect.
+            let is_own_redaction = it.redacts() == Some(&anchor.event) && cx.names.is_ours(&it.sender);
+            if name == SENT { it.id == anchor.event } else { is_own_redaction }
         };
         if page.events.iter().flatten().any(shows) {
             anchors(cx).delete(name);
