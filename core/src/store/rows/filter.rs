@@ -87,3 +87,14 @@ pub(super) fn prefetch_probes(filter: &[u8], hash: u64) {
 pub(super) fn passes(filter: &[u8], hash: u64) -> bool {
     probes(hash, filter.len()).all(|bit| bit.is_set(filter))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_bits_of_a_hash_never_change() {
+        let bits = probes(0x2000_0000_1000_0000, 16).map(|bit| bit.byte * 8 + bit.mask.ilog2() as usize);
+        assert!(bits.eq([8, 24, 40, 56, 72, 88]));
+    }
+}
