@@ -193,7 +193,7 @@ impl Chat {
 
             let mut identity = self.identity(&mut source, id);
             identity.head = Place { seq: (room.head - self.base(id)).into(), tag: tag_of(row, &chain) };
-            identity.has_dropped_erasures = row.state().has(CopyState::HAS_DROPPED_ERASURES);
+            identity.has_extra_state = row.gaps > 0 || row.state().has(CopyState::HAS_DROPPED_ERASURES);
             identity.is_partial = row.state().has(CopyState::IS_PARTIAL);
             identity.encode(intent, items.end, &mut items.bytes);
         }

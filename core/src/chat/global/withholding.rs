@@ -73,6 +73,8 @@ impl Chat {
                 row.state_mut().awaited |= peers;
                 row.state_mut().restarted = 0;
                 row.state_mut().behind = row.roles.linked();
+                // Peers may have later entries of its run, and the next writer may have no new session.
+                row.run_since = 0.into();
                 self.notify_relays(turn, id);
             }
         }
@@ -105,7 +107,7 @@ impl Chat {
             return place;
         }
 
-        if theirs.has_dropped_erasures && row.state().restarted & bit == 0 {
+        if theirs.has_extra_state && row.state().restarted & bit == 0 {
             // The peer sends its state only to a copy that starts over.
             let row = GlobalRow::at_mut(&mut self.forest, id);
             row.state_mut().restarted |= bit;

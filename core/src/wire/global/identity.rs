@@ -16,7 +16,7 @@ const CREATION: u8 = 0x80;
 const MERGED_ID: u8 = 0x81;
 const HEAD_SEQ: u8 = 0x82;
 const HEAD_TAG: u8 = 0x83;
-const DROPPED_ERASURES: u8 = 0x84;
+const EXTRA_STATE: u8 = 0x84;
 const PARTIAL: u8 = 0x85;
 
 #[derive(Clone, Debug)]
@@ -27,8 +27,8 @@ pub(crate) struct RoomIdentity {
     pub(crate) ids: Vec<U64>,
     /// In a batch: the place of a peer that has all of the source's copy.
     pub(crate) head: Place,
-    /// In a batch: the source knows of erasures that only its state carries.
-    pub(crate) has_dropped_erasures: bool,
+    /// In a batch: the source knows of erasures, members or settings that only its state carries.
+    pub(crate) has_extra_state: bool,
     /// In a batch: the source has only a part of the members and settings.
     pub(crate) is_partial: bool,
 }
@@ -43,7 +43,7 @@ impl RoomIdentity {
             creation: None,
             ids: vec![id],
             head: Place::default(),
-            has_dropped_erasures: false,
+            has_extra_state: false,
             is_partial: false,
         }
     }
@@ -63,7 +63,7 @@ impl RoomIdentity {
                 MERGED_ID => identity.add(U64::from_bytes(number)),
                 HEAD_SEQ => identity.head.seq = U64::from_bytes(number),
                 HEAD_TAG => identity.head.tag = U64::from_bytes(number),
-                DROPPED_ERASURES => identity.has_dropped_erasures = true,
+                EXTRA_STATE => identity.has_extra_state = true,
                 PARTIAL => identity.is_partial = true,
                 _ => {}
             }
@@ -102,8 +102,8 @@ impl RoomIdentity {
         }
         put(self.head.seq, HEAD_SEQ);
         put(self.head.tag, HEAD_TAG);
-        if self.has_dropped_erasures {
-            put(U64::ZERO, DROPPED_ERASURES);
+        if self.has_extra_state {
+            put(U64::ZERO, EXTRA_STATE);
         }
         if self.is_partial {
             put(U64::ZERO, PARTIAL);
