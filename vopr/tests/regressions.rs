@@ -119,6 +119,7 @@ fn global_seeds_that_once_failed_pass() {
     for (seed, cause) in [
         (180_004_008_381, "a ban ends with a peer's state"),
         (180_008_012_561, "a restored copy gets an erasure from one peer, and then its target from another"),
+        (180_048_305_801, "a restore brings back the target of a reaction that the region had dropped"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::GLOBAL, seed, false).failure, None, "{cause}");
     }

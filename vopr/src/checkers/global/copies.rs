@@ -34,6 +34,8 @@ pub(super) struct Region {
     pub(super) ever_expired: BTreeSet<Id>,
     /// What has expired in a copy for which this region had never confirmed a position.
     pub(super) unawaited: BTreeSet<Id>,
+    /// What had reached it before its latest restore. That may bring back the target of an entry that it had dropped.
+    reached_before_restore: BTreeSet<Id>,
     /// For each room, the entries whose effects a peer's state may have brought.
     sent_as_state: BTreeMap<String, BTreeSet<Id>>,
 }
@@ -154,6 +156,28 @@ impl Run {
             || self.regions[region].unawaited.contains(&id)
     }
 
+    /// Whether a region has had the entry, or may have dropped it with its target or because it began with later entries.
+    pub(super) fn has_reached(&self, at: usize, id: Id) -> bool {
+        let region = &self.regions[at];
+        let is_gone = |target| {
+            let is_retained = region.state.copies.values().any(|it| it.get(target).is_some());
+            region.ever_expired.contains(&target) || (!is_retained && self.has_reached(at, target))
+        };
+        region.ever_had.contains(&id)
+            || region.unawaited.contains(&id)
+            || region.reached_before_restore.contains(&id)
+            || self.originals[&id].needs().is_some_and(is_gone)
+    }
+
+    fn restore(&mut self, at: usize, backup: usize) {
+        let reached = self.originals.keys().copied().filter(|id| self.has_reached(at, *id)).collect();
+
+        let region = &mut self.regions[at];
+        region.reached_before_restore = reached;
+        region.state = region.backups[backup].clone();
+        region.is_restored = true;
+    }
+
     /// Whether a peer that knew of an entry has sent its members and settings to this copy.
     pub(super) fn was_sent_as_state(&self, region: usize, room: &str, id: Id) -> bool {
         self.regions[region].sent_as_state.get(room).is_some_and(|it| it.contains(&id))
@@ -247,9 +271,7 @@ impl Run {
                 region.state.deleted.extend(deleted.map(|id| (id, room.clone())));
             }
             GlobalEvent::BackedUp => region.backups.push(region.state.clone()),
-            GlobalEvent::Restored { backup } => {
-                (region.state, region.is_restored) = (region.backups[*backup].clone(), true);
-            }
+            GlobalEvent::Restored { backup } => self.restore(at, *backup),
             GlobalEvent::Forked { room, kept } => self.fork(at, room, kept),
             GlobalEvent::NoticesLoss { room, notices_loss: true } => {
                 region.state.unguarded.remove(room);
