@@ -8,11 +8,11 @@ use tigerchat_client_sim::views::ViewStatus;
 use tigerchat_client_sim::{Client, Error};
 use tigerchat_core::types::Instant;
 
-use super::blocks::BlockChange;
 use super::calls::Calls;
 use super::device::Device;
 use super::feed::Follower;
 use super::inbox::{InboxNews, InboxScreen, compare_badges};
+use super::interface::BlockChange;
 use super::rooms::Firsts;
 use super::timeline::TimelineScreen;
 use super::truth::Truth;

@@ -1,12 +1,15 @@
 //! The SDK's typed calls, each with the command that the manual gives for it.
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use serde_json::{Value, json};
 use tigerchat_client_sim::{Client, Commands, InboxSettings, ListQuery, NotifyLevel, ProfileChange, Result};
 
 use super::app::App;
 use super::timeline::UNREAD_READER;
 use super::turn::Turn;
-use super::{POPUP, USERS};
+use super::{BACKEND, POPUP, TENANT, USERS};
 
 /// The methods that would disturb the run, or need what it lacks. The proxy refuses them in place of the edge.
 pub(super) const WITHHELD: [&str; 13] = [
@@ -24,6 +27,13 @@ pub(super) const WITHHELD: [&str; 13] = [
     "import",
     "confirm",
 ];
+
+/// A change without a reply may hold on only some shards, until the application repeats it.
+pub(super) struct BlockChange {
+    user: &'static str,
+    is_on: bool,
+    is_confirmed: Rc<Cell<bool>>,
+}
 
 impl App {
     /// Makes a call whose result the application ignores.
@@ -69,6 +79,39 @@ impl App {
     pub(super) fn signal(&mut self, turn: &Turn<'_, '_>, room: &str) {
         let body = signal_body(self.name, room);
         self.call(turn, "signal", json!({"room": room, "body": body}), |it| it.signal(room, &body));
+    }
+
+    pub(super) fn change_blocks(&mut self, turn: &mut Turn<'_, '_>) {
+        let others = Vec::from_iter(USERS.into_iter().chain([BACKEND]).filter(|it| *it != self.name));
+        let user = turn.pick(&others);
+        let is_on = turn.percent(63);
+        self.set_block(turn, user, is_on);
+    }
+
+    /// Repeats the oldest change without a reply. It does so only for a stale copy, because its push also repairs views.
+    pub(super) fn repeat_block_change(&mut self, turn: &Turn<'_, '_>) {
+        self.block_changes.retain(|it| !it.is_confirmed.get());
+        let is_busy = self.calls.has("block") || self.calls.has("unblock");
+        if self.block_changes.is_empty() || is_busy || !turn.world.has_stale_block_copy(TENANT) {
+            return;
+        }
+
+        let BlockChange { user, is_on, .. } = self.block_changes.remove(0);
+        self.set_block(turn, user, is_on);
+    }
+
+    fn set_block(&mut self, turn: &Turn<'_, '_>, user: &'static str, is_on: bool) {
+        let method = if is_on { "block" } else { "unblock" };
+        if self.calls.has(method) {
+            return;
+        }
+
+        let is_confirmed = Rc::new(Cell::new(false));
+        self.block_changes.push(BlockChange { user, is_on, is_confirmed: is_confirmed.clone() });
+        self.call(turn, method, json!({"user": user}), |client| {
+            let reply = if is_on { client.block(user) } else { client.unblock(user) };
+            async move { reply.await.inspect(|_| is_confirmed.set(true)) }
+        });
     }
 
     pub(super) fn change_inbox(&mut self, turn: &mut Turn<'_, '_>, room: &str) {

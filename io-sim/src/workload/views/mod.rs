@@ -5,7 +5,6 @@
 
 mod app;
 mod attempts;
-mod blocks;
 mod calls;
 mod conduct;
 mod device;
