@@ -108,6 +108,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_048_302_620, "a repeated departure clears the level `mentions`, and its user is added again"),
         (180_048_304_655, "a homeserver loses a redaction of an event that a user had failed to redact"),
         (180_048_304_775, "a session from before a fork writes first, in a view that the lost history had"),
+        (180_048_306_150, "a restore of eight shards comes near the end of a long run"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }

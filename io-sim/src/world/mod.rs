@@ -714,7 +714,7 @@ impl<'a> World<'a> {
 
     /// The numbers of frames sent and of disk operations submitted, or the first history's share of them by ops.
     pub(crate) fn effort(&self) -> (u64, u64) {
-        let all: usize = self.groups.values().map(|group| group.executed).sum();
+        let all: usize = self.groups.values().map(|it| it.executed_before_restore + it.executed).sum();
         let first = self.histories.executed(History::FIRST).len();
         let share = |work: u64| work * first.max(1) as u64 / all.max(first).max(1) as u64;
         (share(self.network.counts().total(Fate::Sent) / self.drawn.size_factor()), share(self.disk_work))

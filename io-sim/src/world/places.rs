@@ -36,6 +36,8 @@ pub(crate) struct Group {
     pub(crate) abandoned: Vec<Place>,
     /// The number of ops that its histories have executed.
     pub(crate) executed: usize,
+    /// The same for the clusters that restores have replaced.
+    pub(crate) executed_before_restore: usize,
     /// Views in which some replica was normal. Those of the first shard are in [`World::views`].
     pub(crate) views: BTreeSet<u64>,
     pub(crate) new_views: NewViews,
@@ -48,6 +50,7 @@ impl Group {
             places: Vec::new(),
             abandoned: Vec::new(),
             executed: 0,
+            executed_before_restore: 0,
             views: BTreeSet::new(),
             new_views: NewViews::default(),
         }

@@ -92,7 +92,9 @@ impl World<'_> {
     pub(super) fn found_from_backup(&mut self, cluster: ClusterId, backup: ClusterBackup) {
         self.config.cluster = cluster;
         for group in self.groups.values_mut() {
+            let executed = group.executed_before_restore + group.executed;
             *group = Group::new(ShardConfig { cluster, ..group.config.clone() });
+            group.executed_before_restore = executed;
         }
 
         let nodes = Vec::from_iter(0..self.cluster.setup.standby().start);
