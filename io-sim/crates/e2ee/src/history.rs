@@ -35,6 +35,10 @@ impl Succession {
     pub(crate) fn new(seed: u64) -> Self {
         Self { has_backup: !seed.is_multiple_of(3), ..Self::default() }
     }
+
+    pub(crate) fn has_begun(&self) -> bool {
+        !matches!(self.step, Step::BackUp)
+    }
 }
 
 impl<S: Suite> Scenario<S> {

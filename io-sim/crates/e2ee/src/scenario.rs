@@ -231,10 +231,10 @@ impl<S: Suite> Scenario<S> {
             })
             .and(Ok(false));
         }
-        if matches!(self.phase, Phase::Reading | Phase::Supplying)
-            && self.now < self.due
-            && self.poll_answers()
-        {
+        // Each step of the succession renews the time, so a text that never comes would be awaited again.
+        let awaits_answers =
+            self.phase == Phase::Supplying || (self.phase == Phase::Reading && !self.succession.has_begun());
+        if awaits_answers && self.now < self.due && self.poll_answers() {
             return Ok(false);
         }
 
