@@ -109,6 +109,7 @@ fn cluster_seeds_that_once_failed_pass() {
         (180_048_304_655, "a homeserver loses a redaction of an event that a user had failed to redact"),
         (180_048_304_775, "a session from before a fork writes first, in a view that the lost history had"),
         (180_048_306_150, "a restore of eight shards comes near the end of a long run"),
+        (180_048_306_595, "both histories create different rooms of one name at the same op"),
     ] {
         assert_eq!(vopr::cluster::run_seed(seed, false).failure, None, "{cause}");
     }

@@ -92,9 +92,13 @@ impl Loss {
             return times.any(|time| call.number("before").is_none_or(|it| it == *time));
         }
 
-        let Some(kept) = same_room(self.kept(), name, epoch) else { return false };
-        let is_deleted = same_room(self.last(), name, epoch).is_none();
         let mut lost = self.states.iter().filter_map(|state| same_room(state, name, epoch));
+        let Some(kept) = same_room(self.kept(), name, epoch) else {
+            // Both histories have created a room of this name at the same op, so a restriction is repeated in the new one.
+            return call.method.starts_with("member_") && lost.next().is_some();
+        };
+
+        let is_deleted = same_room(self.last(), name, epoch).is_none();
         match call.method {
             "room_delete" => is_deleted && call.members.number("through") <= kept.head(),
             "erase" => {
