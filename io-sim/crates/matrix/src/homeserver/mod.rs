@@ -215,6 +215,9 @@ impl Homeserver {
     pub(crate) fn step(&mut self, ledger: &mut Ledger) {
         let now = ledger.now;
         self.rooms.now = now;
+        // First, because an event of a gap gets no transaction, even if one of these requests fetches it.
+        self.queue_new_events(ledger);
+
         for (_, caller, request) in Vec::from_iter(self.requests.extract_if(.., |it| it.0 <= now)) {
             if let Some(room) = searched_room(&request) {
                 self.rooms.fill_gaps(room);
@@ -229,6 +232,10 @@ impl Homeserver {
             });
             self.responses.extend(caller.map(|caller| (now, caller, response)));
         }
+        self.queue_new_events(ledger);
+    }
+
+    fn queue_new_events(&mut self, ledger: &mut Ledger) {
         for at in self.queued..self.rooms.events.len() {
             ledger.notes.push(format!("Matrix has {}", self.rooms.events[at].json()));
             if self.rooms.events[at].is_fetched() {
