@@ -142,6 +142,7 @@ impl<S: Suite> Scenario<S> {
         host.store = backup.store;
         host.was_restored = true;
         self.ledger.on_interrupted(backup.commands.iter());
+        self.ledger.on_older_store(backup.commands.iter().chain(host.commands.values()));
     }
 }
 

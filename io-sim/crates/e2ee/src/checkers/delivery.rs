@@ -34,13 +34,10 @@ impl Kept<'_> {
         user == INVITEE || self.drafted.left_out.iter().any(|it| it == user)
     }
 
-    /// An older store may find its draft in the log of a group that it has never been in.
+    /// An older store may find its draft in the log of a group that it has never been in. Its user's backup then has that text.
     fn is_draft_of_older_store(&self, host: &Host<impl Crypto>) -> bool {
         let lacks_audience = host.store.texts.get(&self.point.seq).is_some_and(|it| it.audiences.is_empty());
-        lacks_audience
-            && host.was_restored
-            && self.drafted.was_interrupted
-            && host.user == self.drafted.author
+        lacks_audience && self.drafted.has_met_older_store && host.user == self.drafted.author
     }
 
     /// Another user's device knows whom the message was for if it has sent or decrypted the message itself.

@@ -67,6 +67,8 @@ pub(crate) struct Drafted {
     needs_approval: bool,
     /// It was in an outbox at a fork, or in that of a store that was restored.
     was_interrupted: bool,
+    /// An older store has had it in its outbox, or has got its command again from the application.
+    has_met_older_store: bool,
 }
 
 #[derive(Default)]
@@ -102,6 +104,14 @@ fn number_of_draft(draft: &Draft) -> usize {
     draft.body.as_deref().and_then(number_of).expect("it was drafted")
 }
 
+/// The number of the draft that a command sends.
+fn number_of_send(command: &Command) -> Option<usize> {
+    match command {
+        Command::Send(draft) | Command::SendWith(draft, _) => Some(number_of_draft(draft)),
+        _ => None,
+    }
+}
+
 impl Ledger {
     pub(crate) fn draft(&mut self, sender: &Host<impl Crypto>, draft: Draft) -> Draft {
         let draft = Draft { body: Some(format!("{MARK}{}\"", self.drafts.len())), ..draft };
@@ -113,6 +123,7 @@ impl Ledger {
             position: None,
             left_out: Vec::new(),
             was_interrupted: false,
+            has_met_older_store: false,
         });
         draft
     }
@@ -135,10 +146,14 @@ impl Ledger {
     }
 
     pub(crate) fn on_interrupted<'a>(&mut self, commands: impl Iterator<Item = &'a Command>) {
-        for command in commands {
-            if let Command::Send(draft) | Command::SendWith(draft, _) = command {
-                self.drafts[number_of_draft(draft)].was_interrupted = true;
-            }
+        for number in commands.filter_map(number_of_send) {
+            self.drafts[number].was_interrupted = true;
+        }
+    }
+
+    pub(crate) fn on_older_store<'a>(&mut self, commands: impl Iterator<Item = &'a Command>) {
+        for number in commands.filter_map(number_of_send) {
+            self.drafts[number].has_met_older_store = true;
         }
     }
 
