@@ -639,6 +639,15 @@ mod tests {
         superblock
     }
 
+    #[test]
+    fn the_smallest_fingerprint_of_sizes_is_one() {
+        let config = superblock(1).config;
+        let fingerprint = |cluster| ShardConfig { cluster: ClusterId(cluster), ..config.clone() }.sizes();
+
+        // Enough for each value of 16 bits to be likely.
+        assert_eq!((0..200_000).map(fingerprint).min(), Some(1));
+    }
+
     /// Writes one pair of an update. `survivors` is a bitmask of the four sectors that reach the
     /// disk.
     fn write_pair(zone: &mut [u8], new: &[u8], pair: usize, survivors: u32) {

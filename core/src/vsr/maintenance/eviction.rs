@@ -22,6 +22,13 @@ pub(in crate::vsr) struct EvictionSweep {
     next_slot: u32,
 }
 
+#[cfg(test)]
+impl EvictionSweep {
+    pub(in crate::vsr) fn has_begun(&self) -> bool {
+        self.next_step > Instant::default()
+    }
+}
+
 impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn eviction_turn(&mut self) {
         if self.now.mono >= self.checkpointing.eviction.next_step {

@@ -149,3 +149,12 @@ fn a_damaged_sector_has_its_whole_block_repaired() {
     assert!(sends(&stored.effects, Command::Answer));
     assert_eq!(stored.part(offset, SECTOR), intact);
 }
+
+#[test]
+fn only_a_normal_replica_with_its_whole_state_evicts_rooms() {
+    let sweeps = |one: &mut One| {
+        one.eviction_turn();
+        one.checkpointing.eviction.has_begun()
+    };
+    holds_unless(|| replica(1), sweeps, &[leave_view, lose_state, ask_for_state, |one| one.commit_max += 1]);
+}

@@ -229,3 +229,25 @@ fn blocks_that_are_read_ahead_are_kept_until_the_query_needs_them() {
     }
     assert!(most_at_once > 1 && sends(&stored.effects, Command::Answer), "{read:?}");
 }
+
+#[test]
+fn a_query_starts_again_only_when_all_blocks_that_it_reads_ahead_have_arrived() {
+    let mut stored = Stored::at(193);
+    ask(&mut stored, 1, 1, 500);
+    stored.turn();
+
+    let mut largest_round = 0;
+    while !stored.asked.is_empty() {
+        let round = stored.asked.len();
+        largest_round = largest_round.max(round);
+        for left in (1..round).rev() {
+            stored.complete();
+            stored.turn();
+            assert_eq!(stored.asked.len(), left);
+        }
+
+        stored.complete();
+        stored.turn();
+    }
+    assert!(largest_round > 1 && sends(&stored.effects, Command::Answer));
+}
