@@ -52,11 +52,13 @@ fn lost_relation(end: &End<'_>, event: &Event) -> Option<&'static str> {
 
 /// The ids of a message's first event, and of those of its further files.
 fn parts<'a>(end: &End<'a>, event: &'a Event) -> Vec<&'a str> {
-    let entry = |it: &Event| ["link", "epoch", "seq"].map(|name| it.content["tigerchat.entry"][name].clone());
+    // A rebuild between two files changes the link's tag, but not the entry's time.
+    let entry = |it: &Event| ["epoch", "seq"].map(|name| it.content["tigerchat.entry"][name].clone());
     let is_further = |it: &&Event| {
         it.content["tigerchat.entry"]["file"].is_number()
             && !MATRIX_USERS.contains(&it.sender.as_str())
             && (&it.room, &it.sender, entry(it)) == (&event.room, &event.sender, entry(event))
+            && it.time == event.time
             && it.redacted_by != Some(names().bot())
     };
     let further = end.run.homeserver.rooms.events.iter().chain(&end.run.homeserver.lost).filter(is_further);
