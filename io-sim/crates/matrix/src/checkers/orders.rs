@@ -73,8 +73,10 @@ fn follows_removed_message(end: &End<'_>, room: usize, event: &Event) -> bool {
 }
 
 pub(super) fn is_of_deleted_user(event: &Event) -> bool {
-    let is_by_bot =
-        event.sender == names().bot() && event.content.to_string().contains(&format!("<{DELETED_USER}>"));
+    // The further files of a message have no text that names the author.
+    let names_user = event.content["tigerchat.entry"]["author"] == DELETED_USER
+        || event.content.to_string().contains(&format!("<{DELETED_USER}>"));
+    let is_by_bot = event.sender == names().bot() && names_user;
     is_by_bot || names().ghost(DELETED_USER).as_ref() == Some(&event.sender)
 }
 
