@@ -8,6 +8,11 @@ use alloc::vec::Vec;
 use super::late_events::LateEvent;
 use super::queue;
 use crate::links::Context;
+use crate::scheduler::NEVER;
+
+/// How often the number of fetched events must have changed before the link gives up. Time alone would also count while
+/// the link is blocked, and leave none for the next gap.
+const CHANGES_MIN: u32 = 12;
 
 #[derive(Debug)]
 pub(crate) struct Backfill {
@@ -17,6 +22,7 @@ pub(crate) struct Backfill {
     count: usize,
     /// The gap counts as filled if that number is still the same then.
     stable_at: u64,
+    changes: u32,
     gives_up_at: u64,
 }
 
@@ -28,16 +34,20 @@ pub(super) fn pending_until(cx: &Context, late: &[LateEvent]) -> Option<u64> {
 
     let mut backfill = cx.link.backfill.borrow_mut();
     // A restore of the homeserver can lose the witness.
-    let is_stale = |it: &Backfill| it.gives_up_at + cx.timing.scan < cx.now();
+    let is_stale = |it: &Backfill| it.stable_at + cx.timing.scan < cx.now();
     backfill.take_if(|it| is_announced(&it.witness) || cx.has_seen(&it.witness) || is_stale(it));
     if let Some(witness) = fetched.first().filter(|_| backfill.is_none()) {
         let gives_up_at = cx.now() + cx.timing.scan;
-        *backfill = Some(Backfill { witness: String::clone(witness), count: 0, stable_at, gives_up_at });
+        let witness = String::clone(witness);
+        *backfill = Some(Backfill { witness, count: 0, stable_at, changes: 0, gives_up_at });
     }
 
     let backfill = backfill.as_mut()?;
     if core::mem::replace(&mut backfill.count, fetched.len()) != fetched.len() {
         backfill.stable_at = stable_at;
+        backfill.changes += 1;
     }
-    Some(backfill.stable_at.min(backfill.gives_up_at)).filter(|at| cx.now() < *at)
+
+    let limit = if backfill.changes < CHANGES_MIN { NEVER } else { backfill.gives_up_at };
+    Some(backfill.stable_at.min(limit)).filter(|at| cx.now() < *at)
 }
