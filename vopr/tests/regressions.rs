@@ -144,6 +144,7 @@ fn matrix_seeds_that_once_failed_pass() {
         (473, "an erased entry has expired before a rebuild could map it"),
         (180_048_607_297, "a rebuild comes between the files of a message, and a later one gets a reaction"),
         (180_048_609_857, "the bot has sent several files for a user who is then deleted"),
+        (180_048_700_057, "a restored homeserver fetches an event again after a rebuild"),
         (180_048_610_457, "a second gap opens at the end of the wait for the first"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");

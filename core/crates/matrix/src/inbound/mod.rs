@@ -28,7 +28,7 @@ use crate::matrix::{LEVELS_EVENT, MEMBER_EVENT, MESSAGE_EVENT, NAME_EVENT, REACT
 use crate::outbound::{mentions, sending};
 use crate::output::{Direction, Report};
 use crate::owed::{accounts, redactions};
-use crate::recovery::{anchors, events, unplaced};
+use crate::recovery::{anchors, events, unmatched, unplaced};
 use crate::remote::files;
 use crate::scheduler::NEVER;
 use crate::text::POLL_EVENTS;
@@ -73,7 +73,7 @@ async fn advance(cx: &Context) -> Result<Next> {
     let mut in_order = Vec::from_iter(page.events.iter().map(Option::as_ref));
     for LateEvent { event, before, .. } in late.iter().rev() {
         // An older database lacks the trace of an event that has an entry.
-        if events::is_unaccounted(cx, event) {
+        if events::is_unaccounted(cx, event) && !unmatched::awaits(cx, event) {
             cx.mark_seen(&event.id);
         }
         in_order.insert(*before, Some(event));
@@ -89,7 +89,10 @@ async fn advance(cx: &Context) -> Result<Next> {
         if let Some(position) = queue::position(cx, &event.id) {
             // What its server has sent before it may be behind the position.
             handle_announced(cx, position, |id, server| server == event.server() && !is_in_page(id)).await?;
-        } else if events::may_have_expired(cx, event) && !cx.has_seen(&event.id) {
+        } else if events::may_have_expired(cx, event)
+            && !cx.has_seen(&event.id)
+            && !unmatched::awaits(cx, event)
+        {
             unplaced::note_late(cx, event).await?;
             cx.mark_seen(&event.id);
         }
@@ -110,6 +113,7 @@ async fn advance(cx: &Context) -> Result<Next> {
     }
     handle_announced(cx, announced, |_, _| true).await?;
     queue::drop_expired(cx);
+    unmatched::drop_expired(cx);
     upgrades::redact_strays(cx).await?;
     let wake_at = pacing::release(cx).await?.min(cx.now() + cx.timing.scan).min(search_schedule::due_at(cx));
     Ok(if cx.forget_seen() { Next::Wait(wake_at) } else { Next::Continue })
@@ -141,10 +145,12 @@ async fn handle(cx: &Context, event: &Event) -> Result {
         members::doubt_entry(cx, &cx.link, event);
         accounts::note_departure(cx, event);
         mentions::note_member(cx, event);
-        if !cx.names.is_ours(&event.sender) {
+        if cx.names.is_ours(&event.sender) {
+            if !sending::recognize(cx, event) {
+                redactions::redact(cx, &cx.matrix_room(), &event.id, &event.sender).await?;
+            }
+        } else if !unmatched::recognize(cx, event).await? {
             carry(cx, event).await?;
-        } else if !sending::recognize(cx, event) {
-            redactions::redact(cx, &cx.matrix_room(), &event.id, &event.sender).await?;
         }
         cx.mark_seen(&event.id);
     }

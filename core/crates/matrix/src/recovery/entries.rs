@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tigerchat_protocol::errors::ErrorCode;
 
-use super::Survey;
+use super::{Survey, unmatched};
 use crate::chat::{EDIT, Entry, MESSAGE, REACTION};
 use crate::failure::Result;
 use crate::inbound::commands;
@@ -39,13 +39,23 @@ fn row_key(author: &str, event: u64) -> String {
     ordered(digest(&[author, &ordered(event)]))
 }
 
+pub(super) fn key_of(event: &Event) -> String {
+    row_key(&event.sender, Key::event_of(&event.id))
+}
+
 pub(super) fn entry_for(cx: &Context, event: &Event) -> Option<FoundEntry> {
-    table(cx).get(&row_key(&event.sender, Key::event_of(&event.id)))
+    table(cx).get(&key_of(event))
+}
+
+/// The sequence and the mapping of an event's entry, if it is content that the database has not expected.
+pub(super) fn unreached_content(cx: &Context, event: &Event) -> Option<(u64, Mapping)> {
+    let found = entry_for(cx, event).filter(|it| !it.is_expected)?;
+    Some((found.seq, found.mapping?))
 }
 
 /// Leaves an entry to the task that reads the room, because the database has given its event up.
 pub(super) fn disregard(cx: &Context, event: &Event) {
-    table(cx).delete(&row_key(&event.sender, Key::event_of(&event.id)));
+    table(cx).delete(&key_of(event));
 }
 
 pub(super) fn mapping_for(entry: &Entry) -> Mapping {
@@ -145,12 +155,16 @@ fn collect(cx: &Context, entry: &Entry) {
 }
 
 /// Forgets an entry that the link has reached. Returns whether it is content that the survey has dealt with: it has its
-/// mapping, or its event cannot be found and it stays as it is.
+/// mapping, or it waits for its event.
 pub(crate) fn take(cx: &Context, entry: &Entry) -> bool {
     let Some(key) = Key::parse(&entry.key).filter(|_| commands::is_ours(cx, entry)) else { return false };
     let row = row_key(&entry.author, key.event);
     let Some(found) = table(cx).get(&row).filter(|it| it.seq == entry.seq) else { return false };
 
     table(cx).delete(&row);
-    found.mapping.is_some() && !found.is_expected
+    let is_surveyed = found.mapping.is_some() && !found.is_expected;
+    if is_surveyed {
+        unmatched::note(cx, &row, entry);
+    }
+    is_surveyed
 }

@@ -162,7 +162,7 @@ fn match_carried(cx: &Context, survey: &mut Survey, event: &Event) {
     } else if cx.has_seen(&event.id) && event.redacted_by().is_some() {
         disregard(cx, event);
     } else if let Some(mapping) = found.mapping {
-        restore_mapping(cx, found.seq, with_event(survey, mapping, event));
+        restore_mapping(cx, found.seq, with_event(survey.room, mapping, event));
     }
     cx.mark_seen(&event.id);
 }
@@ -206,7 +206,7 @@ async fn match_sent(cx: &Context, survey: &Survey, event: &Event, entries: &mut 
             return Ok(());
         }
     };
-    adopt(cx, seq, number_in(&mark["file"]) as usize, with_event(survey, mapping, event));
+    adopt(cx, seq, number_in(&mark["file"]) as usize, with_event(survey.room, mapping, event));
     Ok(())
 }
 
@@ -236,7 +236,7 @@ async fn match_redacted(cx: &Context, survey: &Survey, event: &Event) -> Result 
         let file = cx.mapping(entry.seq).map_or(0, |it| it.further.len() + 1);
         // A redacted event of the bot may have been a notice.
         if event.sender != cx.names.bot() && (file == 0 || file < media::files_of(entry).len()) {
-            adopt(cx, entry.seq, file, with_event(survey, mapping_for(entry), event));
+            adopt(cx, entry.seq, file, with_event(survey.room, mapping_for(entry), event));
             break;
         }
     }
@@ -284,15 +284,21 @@ fn author_in(content: &Value) -> Option<&str> {
     })
 }
 
-fn with_event(survey: &Survey, mapping: Mapping, event: &Event) -> Mapping {
+/// `room` is an index into the link's Matrix rooms.
+fn with_event(room: usize, mapping: Mapping, event: &Event) -> Mapping {
     Mapping {
         event: event.id.clone(),
-        room: survey.room,
+        room,
         sender: event.sender.clone(),
         thread: event.relation().filter(|it| it.0 == "m.thread").map(|it| it.1.into()),
         is_redacted: event.redacted_by().is_some(),
         ..mapping
     }
+}
+
+/// Stores the mapping of an event that the homeserver has shown only after the survey.
+pub(super) fn restore_late_mapping(cx: &Context, seq: u64, mapping: Mapping, event: &Event) {
+    restore_mapping(cx, seq, with_event(cx.index_of(event), mapping, event));
 }
 
 /// It does not count as carried again.

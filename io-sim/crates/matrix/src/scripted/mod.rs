@@ -8,6 +8,7 @@ mod expired;
 mod gaps;
 mod late_edits;
 mod lost_redactions;
+mod refetched;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

@@ -1,0 +1,78 @@
+//! A message that has crossed, and that a restored homeserver fetches again only after a rebuild.
+
+use io_sim::application::{Application, Network};
+use serde_json::json;
+
+use super::expired::another_event_arrives;
+use super::gaps::the_gap_can_be_filled;
+use super::{
+    SENDER, Script, Step, check, last_message_has_crossed, sender_joins_and_writes, sender_writes,
+    the_database_is_lost,
+};
+use crate::homeserver::rooms::Event;
+use crate::ledger::LOBBY;
+
+/// After these, the rebuilt link has passed the message's entry.
+const BEGINNING: &[Step] = &[
+    sender_joins_and_writes,
+    last_message_has_crossed,
+    sender_writes,
+    last_message_has_crossed,
+    the_homeserver_loses_the_message,
+    the_database_is_lost,
+    an_entry_waits::<true>,
+];
+
+fn begin(seed: u64, later_steps: &[Step]) -> Box<dyn Application> {
+    Script::begin(seed, [BEGINNING, later_steps].concat().leak())
+}
+
+fn the_message(script: &Script) -> &Event {
+    script.run.homeserver.rooms.events.iter().find(|it| it.is_late).expect("a step has made it late")
+}
+
+fn the_homeserver_loses_the_message(script: &mut Script, _: &mut dyn Network) -> bool {
+    let mut events = script.run.homeserver.rooms.events.iter_mut();
+    let message = events.rfind(|it| it.sender == SENDER).expect("they have written");
+    message.is_late = true;
+    message.reads_until_fetched = u8::MAX;
+    true
+}
+
+fn an_entry_waits<const IS_EXPECTED: bool>(script: &mut Script, _: &mut dyn Network) -> bool {
+    script.run.host.rows_of_links().iter().any(|it| it.contains("/unmatched/")) == IS_EXPECTED
+}
+
+#[test]
+fn it_gets_no_second_entry() {
+    check(|seed, _| begin(seed, &[the_gap_can_be_filled, another_event_arrives, an_entry_waits::<false>]));
+}
+
+#[test]
+fn it_is_redacted_if_its_entry_has_been_erased() {
+    fn the_entry_is_erased(script: &mut Script, _: &mut dyn Network) -> bool {
+        let seq = script.run.host.entries_of(&the_message(script).id)[0];
+        script.run.write(LOBBY, None, "erase", json!({"seq": seq}));
+        true
+    }
+
+    fn the_link_has_passed_the_erasure(script: &mut Script, _: &mut dyn Network) -> bool {
+        let erasure = script.run.backend.logs[LOBBY].iter().find(|(_, it)| !it["body"]["erased"].is_null());
+        let links = script.run.host.link_records();
+        let link = links.values().find(|it| it["matrix_rooms"][0] == *the_message(script).room);
+        erasure.zip(link).is_some_and(|((seq, _), link)| link["next"].as_u64() > Some(*seq))
+    }
+
+    fn it_is_redacted(script: &mut Script, _: &mut dyn Network) -> bool {
+        !the_message(script).is_visible()
+    }
+
+    const STEPS: &[Step] = &[
+        the_entry_is_erased,
+        the_link_has_passed_the_erasure,
+        the_gap_can_be_filled,
+        another_event_arrives,
+        it_is_redacted,
+    ];
+    check(|seed, _| begin(seed, STEPS));
+}
