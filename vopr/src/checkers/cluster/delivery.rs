@@ -71,7 +71,8 @@ impl Delivery {
             Discontinuity::Retracted { from } => {
                 // A position that an application has stored is checked against all forks of its session.
                 let is_past_fork = |it: &Received| {
-                    run.may_be_lost(user.tenant, room, Origin { known_forks: 0, ..it.origin })
+                    let shard = run.first_shard_of(it.origin);
+                    run.may_be_lost(user.tenant, room, Origin { known_forks: 0, shard, ..it.origin })
                 };
                 let received = self.received.get(&((user.tenant, room.into()), from));
                 has_forked && received.is_none_or(|all| all.iter().any(is_past_fork))

@@ -75,6 +75,16 @@ impl Run {
         later.iter().any(|fork| owners[at..].contains(&fork.shard) && origin.op > fork.op)
     }
 
+    /// The shard that has executed an entry. A client that reads it after a split is told the new shard.
+    pub(super) fn first_shard_of(&self, origin: Origin) -> ShardId {
+        let mut shard = origin.shard;
+        while let Some(split) = self.directory.splits().iter().find(|it| it.to == shard && origin.op <= it.op)
+        {
+            shard = split.from;
+        }
+        shard
+    }
+
     /// The number of forks up to the last one of a shard that has had this room.
     pub(super) fn last_fork_of(&self, tenant: TenantId, room: &str) -> Option<usize> {
         let owners = self.owners(tenant, room);
