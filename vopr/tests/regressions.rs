@@ -47,6 +47,7 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (655_224_809_985, "the target of a move dies just before its promotion"),
     (183_001_396_300, "a node dies just before the faults end"),
     (589_891_445_975, "a repair goes to the node that an unfinished move leaves"),
+    (180_048_611_565, "a stored position is retracted to a fork from before its room's split"),
     (26, "an edge drains before a client has logged in"),
     (119, "the login of a terminal is refused for a while"),
     (705, "a recovery loses the id of the directory's beginning"),
@@ -145,6 +146,7 @@ fn matrix_seeds_that_once_failed_pass() {
         (180_048_607_297, "a rebuild comes between the files of a message, and a later one gets a reaction"),
         (180_048_609_857, "the bot has sent several files for a user who is then deleted"),
         (180_048_700_057, "a restored homeserver fetches an event again after a rebuild"),
+        (180_048_700_569, "a database from before a fork returns when a new entry has expired"),
         (180_048_610_457, "a second gap opens at the end of the wait for the first"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");

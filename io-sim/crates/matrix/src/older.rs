@@ -108,6 +108,8 @@ impl Scenario {
         match snapshot {
             Snapshot::Bridge(rows) => {
                 self.ledger.drafts_before_rebuild = self.ledger.drafts.len();
+                self.ledger.writes.on_older_database();
+
                 let revision = rows.get("bridge/revision").and_then(|it| it.parse().ok());
                 self.ledger.has_copy_of_last_revision =
                     revision >= self.homeserver.list()["revision"].as_u64();

@@ -38,7 +38,7 @@ pub(crate) struct Writes {
     pub(crate) gaps: [Vec<Range<u64>>; 3],
     /// By room, the highest first entry that the bridge had been told of at the last fork.
     pub(crate) first_at_fork: [u64; 3],
-    /// By room, the first entry when the bridge first read it after the last fork.
+    /// By room, the first entry when the bridge first read it after the last fork, with its present database.
     pub(crate) first_after_fork: [Option<u64>; 3],
     /// By room, the first entry when a rebuild of the database has last found that entries had expired.
     pub(crate) first_at_rebuild: [Option<u64>; 3],
@@ -64,6 +64,11 @@ impl Writes {
     pub(crate) fn on_fork(&mut self, now: u64) {
         self.forked_at.push(now);
         self.first_at_fork = self.first;
+        self.first_after_fork = [None; 3];
+    }
+
+    /// The database may have a position in a lost history, so the bridge meets the fork again.
+    pub(crate) fn on_older_database(&mut self) {
         self.first_after_fork = [None; 3];
     }
 
