@@ -34,7 +34,8 @@ pub(super) fn pending_until(cx: &Context, late: &[LateEvent]) -> Option<u64> {
 
     let mut backfill = cx.link.backfill.borrow_mut();
     // A restore of the homeserver can lose the witness.
-    let is_stale = |it: &Backfill| it.stable_at + cx.timing.scan < cx.now();
+    let is_stale =
+        |it: &Backfill| it.gives_up_at + cx.timing.scan < cx.now() && !fetched.contains(&&it.witness);
     backfill.take_if(|it| is_announced(&it.witness) || cx.has_seen(&it.witness) || is_stale(it));
     if let Some(witness) = fetched.first().filter(|_| backfill.is_none()) {
         let gives_up_at = cx.now() + cx.timing.scan;

@@ -145,12 +145,10 @@ async fn handle(cx: &Context, event: &Event) -> Result {
         members::doubt_entry(cx, &cx.link, event);
         accounts::note_departure(cx, event);
         mentions::note_member(cx, event);
-        if cx.names.is_ours(&event.sender) {
-            if !sending::recognize(cx, event) {
-                redactions::redact(cx, &cx.matrix_room(), &event.id, &event.sender).await?;
-            }
-        } else if !unmatched::recognize(cx, event).await? {
+        if !cx.names.is_ours(&event.sender) {
             carry(cx, event).await?;
+        } else if !sending::recognize(cx, event) {
+            redactions::redact(cx, &cx.matrix_room(), &event.id, &event.sender).await?;
         }
         cx.mark_seen(&event.id);
     }
@@ -171,10 +169,12 @@ async fn conclude(cx: &Context, event: &str) -> Result {
 
 async fn carry(cx: &Context, event: &Event) -> Result {
     anchors::note_handled(cx, event);
+    let has_crossed = unmatched::recognize(cx, event).await? || cx.mapping_of(&event.id).is_some();
+
     let is_live = event.redacted_by().is_none();
     let kind = if POLL_EVENTS.contains(&&*event.kind) { MESSAGE_EVENT } else { &event.kind };
     match (kind, event.state_key()) {
-        _ if cx.mapping_of(&event.id).is_some() => {}
+        _ if has_crossed => {}
         (MESSAGE_EVENT | "m.sticker" | REACTION_EVENT, None)
             if is_live && pacing::follows_waiting(cx, event) => {}
         (MESSAGE_EVENT | "m.sticker", None) if is_live => messages::message(cx, event).await?,

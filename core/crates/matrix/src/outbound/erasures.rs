@@ -13,12 +13,14 @@ use crate::inbound::refusals;
 use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
 use crate::owed::{files, gaps, redactions};
+use crate::recovery::unmatched;
 
 /// The most reactions that `current` lists for a message.
 const REACTIONS_LISTED: usize = 32;
 
 pub(crate) async fn carry(cx: &Context, erasure: &Entry) -> Result {
     let seq = number_in(&erasure.body()["erased"]);
+    unmatched::note_erasure(cx, seq);
     redact_with_children(cx, seq).await?;
     if cx.mapping(seq).is_some_and(|it| it.kind == MESSAGE) {
         return Ok(());

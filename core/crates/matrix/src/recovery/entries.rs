@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tigerchat_protocol::errors::ErrorCode;
 
-use super::{Survey, unmatched};
+use super::Survey;
 use crate::chat::{EDIT, Entry, MESSAGE, REACTION};
 use crate::failure::Result;
 use crate::inbound::commands;
@@ -27,7 +27,7 @@ pub(super) struct FoundEntry {
     pub(super) mapping: Option<Mapping>,
     /// The database has an intent for it.
     pub(super) is_expected: bool,
-    is_erased: bool,
+    pub(super) is_erased: bool,
 }
 
 fn table(cx: &Context) -> Table<'_, FoundEntry> {
@@ -47,10 +47,9 @@ pub(super) fn entry_for(cx: &Context, event: &Event) -> Option<FoundEntry> {
     table(cx).get(&key_of(event))
 }
 
-/// The sequence and the mapping of an event's entry, if it is content that the database has not expected.
-pub(super) fn unreached_content(cx: &Context, event: &Event) -> Option<(u64, Mapping)> {
-    let found = entry_for(cx, event).filter(|it| !it.is_expected)?;
-    Some((found.seq, found.mapping?))
+/// The row that follows this key, with its own.
+pub(super) fn next_found(cx: &Context, after: &str) -> Option<(String, FoundEntry)> {
+    table(cx).after(after, 1).pop()
 }
 
 /// Leaves an entry to the task that reads the room, because the database has given its event up.
@@ -162,9 +161,5 @@ pub(crate) fn take(cx: &Context, entry: &Entry) -> bool {
     let Some(found) = table(cx).get(&row).filter(|it| it.seq == entry.seq) else { return false };
 
     table(cx).delete(&row);
-    let is_surveyed = found.mapping.is_some() && !found.is_expected;
-    if is_surveyed {
-        unmatched::note(cx, &row, entry);
-    }
-    is_surveyed
+    found.mapping.is_some() && !found.is_expected
 }

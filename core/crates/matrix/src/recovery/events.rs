@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tigerchat_protocol::errors::ErrorCode;
 
 use super::entries::{NANOSECONDS_PER_MS, disregard, entry_for, mapping_for};
-use super::{Horizon, Survey, anchors, resumption, unplaced};
+use super::{Horizon, Survey, anchors, resumption, unmatched, unplaced};
 use crate::chat::{EDIT, Entry, MESSAGE, REACTION, number_in, unless_denied};
 use crate::failure::{Result, unless_refused};
 use crate::links::Context;
@@ -122,8 +122,7 @@ fn note_own_event(cx: &Context, survey: &mut Survey, event: &Event) {
 /// `entries` is the page of history that was read last.
 async fn match_event(cx: &Context, survey: &mut Survey, event: &Event, entries: &mut Vec<Entry>) -> Result {
     if !cx.names.is_ours(&event.sender) {
-        match_carried(cx, survey, event);
-        return Ok(());
+        return match_foreign(cx, survey, event).await;
     }
     let is_content = matches!(&*event.kind, MESSAGE_EVENT | REACTION_EVENT);
     let is_earlier = event.time() < cx.record().after_entry / NANOSECONDS_PER_MS;
@@ -149,14 +148,38 @@ async fn match_event(cx: &Context, survey: &mut Survey, event: &Event, entries: 
     }
 }
 
+/// An entry behind the link's position may still wait for its event since an earlier rebuild.
+async fn match_foreign(cx: &Context, survey: &mut Survey, event: &Event) -> Result {
+    let may_be_awaited = !survey.is_room_gone && entry_for(cx, event).is_none();
+    if may_be_awaited {
+        match unmatched::recognize(cx, event).await {
+            Err(failure) if failure.is_room_gone() => return cx.restart().await,
+            Err(failure) => return Err(failure),
+            Ok(true) => {
+                cx.mark_seen(&event.id);
+                return Ok(());
+            }
+            Ok(false) => {}
+        }
+    }
+
+    match_carried(cx, survey, event);
+    Ok(())
+}
+
+/// Takes a Matrix user's redaction that has its entry already.
+pub(super) fn note_carried_redaction(cx: &Context, event: &Event) {
+    if let Some((seq, mapping)) = event.redacts().and_then(|target| cx.mapping_of(target)) {
+        cx.retire(seq, mapping.sender == event.sender);
+    }
+}
+
 fn match_carried(cx: &Context, survey: &mut Survey, event: &Event) {
     let Some(found) = entry_for(cx, event) else { return unplaced::note(cx, survey, event) };
     survey.horizon = Some(Horizon { event: event.id.clone(), time: found.time });
 
-    if let Some(target) = event.redacts().filter(|_| event.kind == REDACTION_EVENT) {
-        if let Some((seq, mapping)) = cx.mapping_of(target) {
-            cx.retire(seq, mapping.sender == event.sender);
-        }
+    if event.kind == REDACTION_EVENT && event.redacts().is_some() {
+        note_carried_redaction(cx, event);
     } else if event.membership().is_some_and(|it| it.1 == "ban") {
         members::note_carried_ban(cx, event);
     } else if cx.has_seen(&event.id) && event.redacted_by().is_some() {

@@ -243,6 +243,7 @@ fn finish(cx: &Context, survey: &Survey) {
         position::change_tag(cx);
         cx.update(|it| it.recovery.expired_until = it.recovery.expired_until.max(survey.expired_until));
         gaps::note_rebuild(cx);
+        unmatched::note_all(cx);
     }
     cx.update(|it| {
         it.has_missed = true;

@@ -3,7 +3,7 @@
 use io_sim::application::{Application, Network};
 use serde_json::json;
 
-use super::expired::another_event_arrives;
+use super::expired::{another_event_arrives, earlier_entries_expire};
 use super::gaps::the_gap_can_be_filled;
 use super::{
     SENDER, Script, Step, check, last_message_has_crossed, sender_joins_and_writes, sender_writes,
@@ -12,7 +12,7 @@ use super::{
 use crate::homeserver::rooms::Event;
 use crate::ledger::LOBBY;
 
-/// After these, the rebuilt link has passed the message's entry.
+/// After these, the rebuild has ended without the message.
 const BEGINNING: &[Step] = &[
     sender_joins_and_writes,
     last_message_has_crossed,
@@ -48,25 +48,25 @@ fn it_gets_no_second_entry() {
     check(|seed, _| begin(seed, &[the_gap_can_be_filled, another_event_arrives, an_entry_waits::<false>]));
 }
 
+fn the_entry_is_erased(script: &mut Script, _: &mut dyn Network) -> bool {
+    let seq = script.run.host.entries_of(&the_message(script).id)[0];
+    script.run.write(LOBBY, None, "erase", json!({"seq": seq}));
+    true
+}
+
+fn the_link_has_passed_the_erasure(script: &mut Script, _: &mut dyn Network) -> bool {
+    let erasure = script.run.backend.logs[LOBBY].iter().find(|(_, it)| !it["body"]["erased"].is_null());
+    let links = script.run.host.link_records();
+    let link = links.values().find(|it| it["matrix_rooms"][0] == *the_message(script).room);
+    erasure.zip(link).is_some_and(|((seq, _), link)| link["next"].as_u64() > Some(*seq))
+}
+
+fn it_is_redacted(script: &mut Script, _: &mut dyn Network) -> bool {
+    !the_message(script).is_visible()
+}
+
 #[test]
 fn it_is_redacted_if_its_entry_has_been_erased() {
-    fn the_entry_is_erased(script: &mut Script, _: &mut dyn Network) -> bool {
-        let seq = script.run.host.entries_of(&the_message(script).id)[0];
-        script.run.write(LOBBY, None, "erase", json!({"seq": seq}));
-        true
-    }
-
-    fn the_link_has_passed_the_erasure(script: &mut Script, _: &mut dyn Network) -> bool {
-        let erasure = script.run.backend.logs[LOBBY].iter().find(|(_, it)| !it["body"]["erased"].is_null());
-        let links = script.run.host.link_records();
-        let link = links.values().find(|it| it["matrix_rooms"][0] == *the_message(script).room);
-        erasure.zip(link).is_some_and(|((seq, _), link)| link["next"].as_u64() > Some(*seq))
-    }
-
-    fn it_is_redacted(script: &mut Script, _: &mut dyn Network) -> bool {
-        !the_message(script).is_visible()
-    }
-
     const STEPS: &[Step] = &[
         the_entry_is_erased,
         the_link_has_passed_the_erasure,
@@ -75,4 +75,17 @@ fn it_is_redacted_if_its_entry_has_been_erased() {
         it_is_redacted,
     ];
     check(|seed, _| begin(seed, STEPS));
+}
+
+#[test]
+fn it_is_redacted_if_its_erased_entry_has_expired() {
+    const STEPS: &[Step] = &[
+        the_entry_is_erased,
+        the_link_has_passed_the_erasure,
+        earlier_entries_expire,
+        the_gap_can_be_filled,
+        another_event_arrives,
+        it_is_redacted,
+    ];
+    check(|seed, _| Box::new(Script::with_retention(seed, [BEGINNING, STEPS].concat().leak(), true)));
 }
