@@ -106,8 +106,12 @@ fn check_order(end: &End<'_>, room: usize) -> Verdict {
     for (event, at) in events.filter_map(|it| Some((it, draft_of_event(it)?))) {
         let draft = &end.run.ledger.drafts[at];
         let entry = end.copies[at].entries.first().filter(|_| draft.room == room && !draft.is_edit);
-        let Some(seq) = entry.map(|it| number(&it.1["seq"])) else { continue };
-        if end.shows_lost_attempt(at, event) || end.was_retried(at, event) {
+        let Some((_, entry, _)) = entry else { continue };
+        let seq = number(&entry["seq"]);
+        if end.shows_lost_attempt(at, event)
+            || end.was_retried(at, event)
+            || end.has_missed_search(event, entry)
+        {
             continue;
         }
 

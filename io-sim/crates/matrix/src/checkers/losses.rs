@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use super::{End, Verdict, draft_of_event};
 use crate::actions::{ADMIN, MATRIX_USERS};
+use crate::homeserver::TIMEOUT_MS;
 use crate::homeserver::rooms::{EPOCH_MS, Event};
 use crate::host::names;
 use crate::writes::Write;
@@ -84,6 +85,18 @@ impl End<'_> {
             && (self.was_refused(event) || self.loss_in_fork(at).is_some());
         ledger.exceptions.borrow_mut().extend(was_retried.then_some("matrix-retried-at-rebuild"));
         was_retried
+    }
+
+    /// Whether a late event was waiting while failures had suspended the search for it. It counts the exception.
+    pub(super) fn has_missed_search(&self, event: &Event, entry: &Value) -> bool {
+        let crossed_at = (number(&entry["time"]) / 1_000_000).saturating_sub(EPOCH_MS);
+        let length = TIMEOUT_MS + self.run.host.timing.compare;
+        let covers = |since: &u64| *since <= crossed_at && event.stored_at <= since + length;
+
+        let has_missed =
+            event.is_late && self.run.homeserver.searches.suspensions(&event.room).iter().any(covers);
+        self.run.ledger.exceptions.borrow_mut().extend(has_missed.then_some("matrix-search-suspended"));
+        has_missed
     }
 
     /// Why a draft may never have crossed. A change of its link excuses only those that were still on their way.

@@ -2,6 +2,7 @@
 
 mod api;
 pub(crate) mod rooms;
+mod searches;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,7 +15,7 @@ use crate::host::names;
 use crate::ledger::Ledger;
 
 /// When the bridge's HTTP client gives up.
-const TIMEOUT_MS: u64 = 80;
+pub(crate) const TIMEOUT_MS: u64 = 80;
 /// How long the homeserver waits for another server.
 const FEDERATION_TIMEOUT_MS: u64 = 3_000;
 /// Longer than the bridge trusts a homeserver that has shown its last event.
@@ -30,6 +31,7 @@ pub(crate) struct Homeserver {
     pub(crate) is_faulty: bool,
     /// A backward read waits for another server until the bridge gives up.
     pub(crate) is_fetch_stalled: bool,
+    pub(crate) searches: searches::Searches,
     pub(crate) names: BTreeMap<String, String>,
     /// The events that a restore has lost.
     pub(crate) lost: Vec<rooms::Event>,
@@ -170,7 +172,7 @@ impl Homeserver {
     }
 
     pub(crate) fn submit(&mut self, caller: Caller, request: Request, ledger: &mut Ledger) {
-        let (now, is_send) = (ledger.now, matches!(request, Request::Send { .. }));
+        let now = ledger.now;
         self.limited.retain(|it| it.2 > now);
         let is_early =
             self.limited.iter().any(|(start, limited, _)| *start == caller.0 && *limited == request);
@@ -178,6 +180,17 @@ impl Homeserver {
         let is_held_up = self.stall.as_ref().is_some_and(|it| it.holds_up(caller, &request, now));
         assert!(!is_held_up, "the bridge waits behind a stalled invitation: {request:?}");
 
+        let searched = searched_room(&request).map(String::from);
+        let refusals = self.responses.len();
+        self.accept_or_refuse(caller, request, ledger);
+        if let Some(room) = searched {
+            self.searches.note(room, self.responses.len() > refusals, now);
+        }
+    }
+
+    fn accept_or_refuse(&mut self, caller: Caller, request: Request, ledger: &mut Ledger) {
+        let now = ledger.now;
+        let is_send = matches!(request, Request::Send { .. });
         let due = now + ledger.below(5);
         match if self.is_faulty { ledger.below(100) } else { 100 } {
             _ if !self.is_up(now) => self.responses.push((due, caller, no_answer())),
