@@ -20,12 +20,14 @@ const REACTIONS_LISTED: usize = 32;
 
 pub(crate) async fn carry(cx: &Context, erasure: &Entry) -> Result {
     let seq = number_in(&erasure.body()["erased"]);
-    unmatched::note_erasure(cx, seq);
     redact_with_children(cx, seq).await?;
     if cx.mapping(seq).is_some_and(|it| it.kind == MESSAGE) {
         return Ok(());
     }
-    match cx.entry(seq).await? {
+
+    let erased = cx.entry(seq).await?;
+    unmatched::note_erasure(cx, seq, erased.as_ref());
+    match erased {
         Some(erased) if erased.kind == REACTION => compare_reactions(cx, &erased).await,
         Some(erased) if erased.kind == SETTINGS => titles::erase(cx).await,
         Some(_) => Ok(()),

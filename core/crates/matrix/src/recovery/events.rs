@@ -148,6 +148,22 @@ async fn match_event(cx: &Context, survey: &mut Survey, event: &Event, entries: 
     }
 }
 
+/// Matches an event that the homeserver has fetched since the matching has passed its place.
+pub(super) async fn match_fetched(cx: &Context, survey: &mut Survey, event: &Event) -> Result {
+    let is_new = cx.record().recovery.is_database_behind && !cx.has_seen(&event.id);
+    if !is_new || cx.names.is_ours(&event.sender) {
+        return Ok(());
+    }
+
+    if entry_for(cx, event).is_some() || unmatched::awaits(cx, event) {
+        let horizon = survey.horizon.clone();
+        anchors::note_handled(cx, event);
+        match_foreign(cx, survey, event).await?;
+        survey.horizon = horizon;
+    }
+    Ok(())
+}
+
 /// An entry behind the link's position may still wait for its event since an earlier rebuild.
 async fn match_foreign(cx: &Context, survey: &mut Survey, event: &Event) -> Result {
     let may_be_awaited = !survey.is_room_gone && entry_for(cx, event).is_none();

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an event that may have been handled is not handled again, unless the room's log proves that it has no entry.
 
-use super::{Survey, anchors, unplaced};
+use super::{Survey, anchors, events, unplaced};
 use crate::chat::REACTION;
 use crate::failure::Result;
 use crate::inbound::messages;
@@ -21,6 +21,7 @@ pub(super) async fn pass_page(cx: &Context, survey: &mut Survey, page: &Timeline
 
     let room = survey.matrix_room(cx);
     for event in page.events.iter().flatten() {
+        events::match_fetched(cx, survey, event).await?;
         if event.redacted_by().is_none() && is_redaction_lost(cx, event) {
             // In this order, because a repeated page would skip a redacted event.
             erase_if_removed(cx, event).await?;
@@ -66,7 +67,7 @@ fn is_redaction_lost(cx: &Context, event: &Event) -> bool {
 }
 
 /// Erases an event's entry if the homeserver has lost a Matrix user's redaction before it could cross.
-async fn erase_if_removed(cx: &Context, event: &Event) -> Result {
+pub(super) async fn erase_if_removed(cx: &Context, event: &Event) -> Result {
     let Some((seq, mapping)) = cx.mapping_of(&event.id) else { return Ok(()) };
     let is_replaced =
         mapping.kind == REACTION && cx.live_reaction(mapping.parent, mapping.reaction) != Some(seq);

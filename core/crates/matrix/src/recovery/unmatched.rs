@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tigerchat_protocol::errors::ErrorCode;
 
-use super::entries::{self, NANOSECONDS_PER_MS, mapping_for};
-use super::{events, unplaced};
-use crate::chat::{EDIT, Entry, REACTION};
+use super::entries::{self, FoundEntry, NANOSECONDS_PER_MS, mapping_for};
+use super::{events, resumption, unplaced};
+use crate::chat::{EDIT, Entry, MESSAGE, REACTION};
 use crate::failure::Result;
 use crate::links::Context;
 use crate::links::mappings::{BATCH, SEEN_FOR};
 use crate::matrix::event::Event;
 use crate::outbound::erasures;
 use crate::owed::redactions;
-use crate::store::{Table, ordered};
+use crate::store::{Table, number_of, ordered};
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Unmatched {
@@ -26,6 +26,16 @@ struct Unmatched {
     time: u64,
     /// Otherwise it may stand for a redaction.
     is_content: bool,
+    /// The message of an edit or a reaction, or zero.
+    changed: u64,
+}
+
+/// It outlasts the arrival of its event, because edits and reactions may still follow.
+#[derive(Debug, Serialize, Deserialize)]
+struct Place {
+    /// Of its [`Unmatched`].
+    key: String,
+    time: u64,
     /// It counts only once the entry has expired.
     is_erased: bool,
     /// Unix milliseconds.
@@ -45,9 +55,9 @@ fn table(cx: &Context) -> Table<'_, Unmatched> {
     cx.table("unmatched")
 }
 
-/// Those keys by sequence.
-fn keys(cx: &Context) -> Table<'_, String> {
-    cx.table("unmatched-keys")
+/// By sequence.
+fn places(cx: &Context) -> Table<'_, Place> {
+    cx.table("unmatched-places")
 }
 
 /// Lists the entries that have no mapping at the end of a rebuild.
@@ -56,28 +66,41 @@ pub(super) fn note_all(cx: &Context) {
     let mut after = String::new();
 
     while let Some((key, found)) = entries::next_found(cx, &after) {
-        if !found.is_expected && cx.mapping(found.seq).is_none() {
-            if let Some(lost) = keys(cx).get(&ordered(found.seq)) {
-                table(cx).delete(&lost);
-            }
-
+        let FoundEntry { seq, time, is_erased, .. } = found;
+        if !found.is_expected && cx.mapping(seq).is_none() {
             let is_content = found.mapping.is_some();
-            let is_erased = found.is_erased;
-            table(cx).put(
-                &key,
-                &Unmatched { seq: found.seq, time: found.time, is_content, is_erased, waits_until },
-            );
-            keys(cx).put(&ordered(found.seq), &key);
+            let changed = found.mapping.filter(|it| it.kind != MESSAGE).map_or(0, |it| it.parent);
+
+            forget(cx, seq);
+            table(cx).put(&key, &Unmatched { seq, time, is_content, changed });
+            places(cx).put(&ordered(seq), &Place { key: key.clone(), time, is_erased, waits_until });
         }
         after = key;
     }
 }
 
-pub(crate) fn note_erasure(cx: &Context, seq: u64) {
-    let Some(key) = keys(cx).get(&ordered(seq)) else { return };
-    if let Some(unmatched) = table(cx).get(&key).filter(|it| it.seq == seq) {
-        table(cx).put(&key, &Unmatched { is_erased: true, ..unmatched });
+fn forget(cx: &Context, seq: u64) {
+    let Some(place) = places(cx).get(&ordered(seq)) else { return };
+    places(cx).delete(&ordered(seq));
+
+    // After a fork, the same event may have an entry at another sequence.
+    if table(cx).get(&place.key).is_some_and(|it| it.seq == seq) {
+        table(cx).delete(&place.key);
     }
+}
+
+/// Takes the erased entry, unless it has expired.
+pub(crate) fn note_erasure(cx: &Context, seq: u64, erased: Option<&Entry>) {
+    let Some(place) = places(cx).get(&ordered(seq)) else { return };
+    if erased.is_some_and(|it| it.time / NANOSECONDS_PER_MS != place.time) {
+        // A restore of the cluster has lost the entry that waited.
+        return forget(cx, seq);
+    }
+    places(cx).put(&ordered(seq), &Place { is_erased: true, ..place });
+}
+
+fn was_erased(cx: &Context, seq: u64) -> bool {
+    places(cx).get(&ordered(seq)).is_some_and(|it| it.is_erased)
 }
 
 fn find(cx: &Context, event: &Event) -> Option<Unmatched> {
@@ -95,8 +118,7 @@ pub(crate) fn awaits(cx: &Context, event: &Event) -> bool {
 pub(crate) async fn recognize(cx: &Context, event: &Event) -> Result<bool> {
     let Some(unmatched) = find(cx, event) else { return Ok(false) };
     let fate = fate_of(cx, &unmatched).await?;
-    // The link may have passed an erasure during that read.
-    let is_erased = find(cx, event).is_some_and(|it| it.is_erased);
+    let is_erased = was_erased(cx, unmatched.seq) || was_erased(cx, unmatched.changed);
 
     match &fate {
         Fate::Lost => {}
@@ -128,10 +150,13 @@ async fn restore(cx: &Context, entry: &Entry, event: &Event) -> Result {
     // It is read again, because the link may have passed an erasure since the first read.
     let is_erased = match cx.entry(entry.seq).await? {
         Some(entry) => entry.erased,
-        None => entry.erased || find(cx, event).is_some_and(|it| it.is_erased),
+        None => entry.erased || was_erased(cx, entry.seq),
     };
     if is_erased || follows_its_message(cx, entry).await? {
         erasures::redact_with_children(cx, entry.seq).await?;
+    } else if event.redacted_by().is_some() && entry.kind != REACTION {
+        // The redaction may have come first, and found no mapping.
+        resumption::erase_if_removed(cx, event).await?;
     }
     Ok(())
 }
@@ -150,15 +175,10 @@ async fn follows_its_message(cx: &Context, entry: &Entry) -> Result<bool> {
     })
 }
 
-/// Forgets some entries that have their events, or have waited long enough.
+/// Forgets some entries that have waited long enough.
 pub(crate) fn drop_expired(cx: &Context) {
     for _ in 0..BATCH {
-        let Some((seq, key)) = keys(cx).first() else { return };
-        if table(cx).get(&key).is_some_and(|it| it.waits_until > cx.unix()) {
-            return;
-        }
-
-        table(cx).delete(&key);
-        keys(cx).delete(&seq);
+        let Some((seq, _)) = places(cx).first().filter(|it| it.1.waits_until <= cx.unix()) else { return };
+        forget(cx, number_of(&seq));
     }
 }

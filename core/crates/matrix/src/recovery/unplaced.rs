@@ -46,7 +46,7 @@ pub(super) fn note(cx: &Context, survey: &Survey, event: &Event) {
 /// Takes an event that may have crossed and expired, and that the homeserver has shown only after the rebuild.
 /// The link may have handled its erasure, or the deletion of its sender, since then.
 pub(crate) async fn note_late(cx: &Context, event: &Event) -> Result {
-    if redact_after_target(cx, &cx.matrix_room(), event).await? {
+    if redact_after_target(cx, event.room(), event).await? {
         return Ok(());
     }
 
@@ -55,7 +55,7 @@ pub(crate) async fn note_late(cx: &Context, event: &Event) -> Result {
         return Ok(());
     }
 
-    list(cx, cx.matrix_room(), event);
+    list(cx, event.room().into(), event);
     gaps::note_late_event(cx);
     match users::erasure_of(cx, &event.sender) {
         Some(erasure) => redact_of_user(cx, &event.sender, erasure).await,

@@ -9,7 +9,7 @@ use super::{
     SENDER, Script, Step, check, last_message_has_crossed, sender_joins_and_writes, sender_writes,
     the_database_is_lost,
 };
-use crate::homeserver::rooms::Event;
+use crate::homeserver::rooms::{Event, REDACTION};
 use crate::ledger::LOBBY;
 
 /// After these, the rebuild has ended without the message.
@@ -88,4 +88,24 @@ fn it_is_redacted_if_its_erased_entry_has_expired() {
         it_is_redacted,
     ];
     check(|seed, _| Box::new(Script::with_retention(seed, [BEGINNING, STEPS].concat().leak(), true)));
+}
+
+#[test]
+fn its_entry_is_erased_if_its_sender_has_redacted_it_meanwhile() {
+    fn the_sender_redacts_it(script: &mut Script, _: &mut dyn Network) -> bool {
+        let message = the_message(script);
+        let redaction = Event::new(&message.room, SENDER, REDACTION, json!({"redacts": message.id}));
+        script.run.homeserver.rooms.store(redaction);
+        true
+    }
+
+    const STEPS: &[Step] = &[
+        the_sender_redacts_it,
+        sender_writes,
+        last_message_has_crossed,
+        the_gap_can_be_filled,
+        another_event_arrives,
+        the_link_has_passed_the_erasure,
+    ];
+    check(|seed, _| begin(seed, STEPS));
 }
