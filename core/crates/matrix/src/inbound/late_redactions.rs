@@ -9,6 +9,7 @@ use crate::links::mappings::SEEN_FOR;
 use crate::matrix::REDACTION_EVENT;
 use crate::matrix::event::Event;
 use crate::output::Direction;
+use crate::recovery::anchors;
 use crate::scheduler::Task;
 use crate::shared::Shared;
 
@@ -77,6 +78,7 @@ async fn read_page(
         let is_due = target.sender == event.sender || (takes_moderators && is_recent);
 
         if is_due && !target.is_redacted && !cx.names.is_ours(&event.sender) && !cx.has_seen(&event.id) {
+            anchors::note_ahead(cx, event);
             super::carry(cx, event).await?;
             cx.mark_seen(&event.id);
         }

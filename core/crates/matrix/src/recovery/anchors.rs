@@ -2,6 +2,7 @@
 //!
 //! Invariant: an anchor is replaced only just after it has been confirmed, so no newer event hides a loss.
 
+use alloc::format;
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,11 @@ const CONFIRMATIONS_PER_PROBE: u64 = 5;
 struct Anchor {
     room: String,
     event: String,
+}
+
+/// The name for the last redaction that the link has carried apart from its position, in the Matrix room with this index.
+fn ahead_in(room: usize) -> String {
+    format!("ahead-{room}")
 }
 
 fn anchors(cx: &Context) -> Table<'_, Anchor> {
@@ -57,17 +63,24 @@ pub(crate) fn note_read(cx: &Context, page: &Timeline) {
     let Some(last) = page.events.iter().flatten().last() else { return };
     anchors(cx).put(READ, &Anchor { room: cx.matrix_room(), event: last.id.clone() });
 
-    for name in [SENT, REDACTED] {
+    let ahead = ahead_in(cx.room_index());
+    for name in [SENT, REDACTED, &ahead] {
         let Some(anchor) = anchors(cx).get(name) else { continue };
         let shows = |it: &Event| {
             // A user's redaction of the same event may be older than the bridge's, and may have had no effect.
             let is_own_redaction = it.redacts() == Some(&anchor.event) && cx.names.is_ours(&it.sender);
-            if name == SENT { it.id == anchor.event } else { is_own_redaction }
+            if name == REDACTED { is_own_redaction } else { it.id == anchor.event }
         };
         if page.events.iter().flatten().any(shows) {
             anchors(cx).delete(name);
         }
     }
+}
+
+/// Takes a redaction from a page that the link's position does not pass.
+pub(crate) fn note_ahead(cx: &Context, redaction: &Event) {
+    let name = ahead_in(cx.index_of(redaction));
+    anchors(cx).put(&name, &Anchor { room: redaction.room().into(), event: redaction.id.clone() });
 }
 
 /// Sends a request. If it reads or extends a link's timeline, the homeserver must first show the link's anchors.
@@ -153,8 +166,8 @@ async fn is_lost(cx: &Context, name: &str, anchor: &Anchor) -> Result<bool> {
 }
 
 fn begin_recovery(cx: &Context) {
-    for name in [READ, SENT, REDACTED] {
-        anchors(cx).delete(name);
+    for (name, _) in anchors(cx).from("", usize::MAX) {
+        anchors(cx).delete(&name);
     }
     cx.update(|it| it.recovery.is_homeserver_behind = true);
     cx.add_notice("The bridge's homeserver has lost some events of this room. They are not copied again.");
