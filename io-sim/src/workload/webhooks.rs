@@ -289,6 +289,9 @@ impl World<'_> {
             self.webhooks().offline.mentions(&subject, position, (&event.author, event.body.as_ref()));
         // The bounds follow from this cluster's commands, and other regions write to the relays' rooms too.
         let bounds = bounds.filter(|_| delivery.tenant != relays::TENANT);
+        // The read before any other entry may be of a history that a fork has lost.
+        let bounds = bounds.filter(|_| event.kind == KIND_MESSAGE || known > 0);
+
         let mut report = |event| self.observe_client(ClientEvent::Webhook(event));
         if let Some((named, right)) = offline.zip(lists) {
             report(WebhookEvent::OfflineNamed { entry: id(&event.seq), named, right });
