@@ -139,7 +139,7 @@ fn check_order(end: &End<'_>, room: usize) -> Verdict {
             let exception = if is_paced { "matrix-slow-mode-overtaken" } else { "matrix-file-overtaken" };
             end.run.ledger.exceptions.borrow_mut().push(exception);
         }
-        end.excuse(verdict, || end.undone_expiry(at))?;
+        end.excuse(verdict, || end.undone_expiry(at).or_else(|| end.kept_stray(at, event)))?;
     }
     Ok(())
 }

@@ -99,6 +99,12 @@ impl End<'_> {
         has_missed
     }
 
+    /// Whether a rebuild has kept a delayed event, whose entry the bridge had given up as expired.
+    pub(super) fn kept_stray(&self, at: usize, event: &Event) -> Option<&'static str> {
+        let is_stray = event.is_unanswered && at < self.run.ledger.drafts_before_rebuild;
+        self.gap(at).filter(|_| is_stray).and(Some("matrix-stray-kept"))
+    }
+
     /// Why a draft may never have crossed. A change of its link excuses only those that were still on their way.
     pub(super) fn loss_on_the_way(&self, at: usize) -> Option<&'static str> {
         let loss = if self.is_overtaken(at) { self.loss_in_fork(at) } else { self.loss(at) };

@@ -235,7 +235,11 @@ impl Homeserver {
             if let Some(room) = searched_room(&request) {
                 self.rooms.fill_gaps(room);
             }
+
+            let stored = self.rooms.events.len();
             let response = self.execute(&request);
+            self.rooms.events[stored..].iter_mut().for_each(|it| it.is_unanswered = caller.is_none());
+
             if let Err((_, errcode)) = response {
                 ledger.add("redactions refused", matches!(request, Request::Redact { .. }).into());
                 ledger.notes.push(format!("the homeserver answers {errcode} to {request:?}"));

@@ -36,6 +36,8 @@ pub(crate) struct Event {
     /// It is late, and the bridge can find it without a transaction.
     pub(crate) is_within_reach: bool,
     pub(crate) is_transaction_lost: bool,
+    /// The bridge had stopped waiting for the request that has stored it.
+    pub(crate) is_unanswered: bool,
     /// It is in a gap of the timeline, so the homeserver has it only after this many backward reads.
     pub(crate) reads_until_fetched: u8,
     pub(crate) depth: u64,
