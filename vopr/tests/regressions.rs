@@ -49,6 +49,7 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (589_891_445_975, "a repair goes to the node that an unfinished move leaves"),
     (180_048_611_565, "a stored position is retracted to a fork from before its room's split"),
     (180_048_614_370, "a webhook's entry has the sequence of a mention that a fork has lost"),
+    (180_048_619_195, "a draft is committed just after an older store of its device has read the log"),
     (26, "an edge drains before a client has logged in"),
     (119, "the login of a terminal is refused for a while"),
     (705, "a recovery loses the id of the directory's beginning"),

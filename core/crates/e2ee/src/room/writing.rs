@@ -38,6 +38,8 @@ pub(super) struct Writing {
     sent: usize,
     /// The reply to the first draft, whose entry has not been read yet.
     pub(super) reply: Option<Value>,
+    /// The server has found another ciphertext under the first draft's key, and the log has been read again for it.
+    has_sought_twin: bool,
     pub(super) slow_mode: SlowMode,
     /// The handshakes in a row that have lost to another fence, and the end of the pause after the last.
     conflicts: u32,
@@ -62,6 +64,7 @@ impl<C: Crypto> Room<C> {
         let lane = self.writing_lane();
         cx.calls.forget(&|it| *it == lane);
         (self.writing.sent, self.writing.reply) = (0, None);
+        self.writing.has_sought_twin = false;
     }
 
     pub(super) fn poll_writing(&mut self, cx: &mut Context<C>) {
@@ -175,8 +178,18 @@ impl<C: Crypto> Room<C> {
             Err(error)
                 if matches!(&*error.name, "body_too_large" | "frame_too_large")
                     && self.remove_statement() => {}
+            Err(error) if error.name == "key_conflict" && self.may_have_twin() => {
+                self.writing.has_sought_twin = true;
+                self.refresh(cx);
+            }
             Err(error) => self.finish_draft(cx, Err(error)),
         }
+    }
+
+    /// Whether the log may have the first draft from before the store was restored. That attempt can be committed late.
+    fn may_have_twin(&self) -> bool {
+        let has_own_key = self.outbox.first().is_some_and(|it| it.application_key().is_none());
+        has_own_key && !self.writing.has_sought_twin
     }
 
     /// The reply and the call together are the entry, which saves a read if it is the next one.
