@@ -87,6 +87,9 @@ impl Checker for Ownership {
             Record::Cached { log, .. } if self.longest.values().any(|longest| longest == log) => Ok(()),
             Record::Cached { machine, log } => {
                 let decoded = DirectoryLog::decode(log).ok();
+                // The lost side of a fork of the directory shows only in these copies.
+                self.serving.extend(decoded.iter().flat_map(|it| it.directory().splits()).map(|it| it.to));
+
                 let recovery =
                     decoded.as_ref().and_then(|it| Some(it.directory().forks_of(DIRECTORY).last()?.fork.id));
                 let compactions = decoded.map_or(0, |it| it.compactions());
