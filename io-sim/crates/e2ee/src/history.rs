@@ -1,6 +1,7 @@
 //! The first user's backup, and the *successor*: a last device of that user, which gets the history by a link or from the backup.
 
-use tigerchat_e2ee_core::{Call, Command, Event, HistoryCommand, Options, Text};
+use serde_json::Value;
+use tigerchat_e2ee_core::{Call, Cause, Command, Event, Failure, HistoryCommand, Options, Text};
 
 use crate::checkers::{Verdict, history};
 use crate::scenario::{Scenario, Suite};
@@ -78,6 +79,23 @@ impl<S: Suite> Scenario<S> {
             history::check_paused(&self.suite.crypto(), &self.hosts[at].store, call)?;
         }
         Ok(())
+    }
+
+    /// A transfer fails while the cluster does not list its recipient, whose link a fork has lost.
+    pub(crate) fn excuses_failed_flush(
+        &self,
+        at: usize,
+        command: Option<&Command>,
+        outcome: &Result<Value, Failure>,
+    ) -> bool {
+        let is_flush = matches!(command, Some(Command::History(HistoryCommand::Flush)));
+        let lacks_recipient = outcome.as_ref().is_err_and(|it| it.is(Cause::DeviceUnknown));
+        let mut siblings = self.hosts.iter().filter(|it| it.user == self.hosts[at].user);
+        let has_lost_link = self.ledger.forks > 0 && siblings.any(|it| it.options.link && !it.is_ready);
+
+        let is_excused = is_flush && lacks_recipient && has_lost_link;
+        self.ledger.exceptions().extend(is_excused.then_some("device-lacks-linked-device"));
+        is_excused
     }
 
     fn readers_of_backup(&self) -> Vec<usize> {
