@@ -2,6 +2,7 @@
 //!
 //! It fetches the newest part first, and may fetch the rest in the background. Events that it has fetched get no transaction.
 
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -10,7 +11,7 @@ use super::queue;
 use crate::links::Context;
 use crate::scheduler::NEVER;
 
-/// How often the number of fetched events must have changed before the link gives up. Time alone would also count while
+/// How many searches must have found further events before the link gives up. Time alone would also count while
 /// the link is blocked, and leave none for the next gap.
 const CHANGES_MIN: u32 = 12;
 
@@ -18,9 +19,9 @@ const CHANGES_MIN: u32 = 12;
 pub(crate) struct Backfill {
     /// The first event that has looked fetched.
     witness: String,
-    /// How many such events the last search has found.
-    count: usize,
-    /// The gap counts as filled if that number is still the same then.
+    /// Such events of the last search. Their number would not do, because some move into the page.
+    found: BTreeSet<String>,
+    /// The gap counts as filled if no search has found another by then.
     stable_at: u64,
     changes: u32,
     gives_up_at: u64,
@@ -40,14 +41,15 @@ pub(super) fn pending_until(cx: &Context, late: &[LateEvent]) -> Option<u64> {
     if let Some(witness) = fetched.first().filter(|_| backfill.is_none()) {
         let gives_up_at = cx.now() + cx.timing.scan;
         let witness = String::clone(witness);
-        *backfill = Some(Backfill { witness, count: 0, stable_at, changes: 0, gives_up_at });
+        *backfill = Some(Backfill { witness, found: BTreeSet::new(), stable_at, changes: 0, gives_up_at });
     }
 
     let backfill = backfill.as_mut()?;
-    if core::mem::replace(&mut backfill.count, fetched.len()) != fetched.len() {
+    if fetched.iter().any(|it| !backfill.found.contains(*it)) {
         backfill.stable_at = stable_at;
         backfill.changes += 1;
     }
+    backfill.found = fetched.into_iter().cloned().collect();
 
     let limit = if backfill.changes < CHANGES_MIN { NEVER } else { backfill.gives_up_at };
     Some(backfill.stable_at.min(limit)).filter(|at| cx.now() < *at)
