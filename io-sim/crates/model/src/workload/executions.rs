@@ -159,6 +159,11 @@ impl Workload {
         let Ticket { call, forks, .. } = &execution.ticket;
         if *forks < self.auditor.losses.len() {
             self.auditor.note_survivor(call, execution.result.number("shard"));
+
+            // The room waits for its peers if the recovered log had its creation, but not if an edge has repeated it.
+            if call.method == "room_create" && call.gives("regions") {
+                return self.give_up_scene("model-global-room-across-fork", now);
+            }
         }
         if self.deletion.is_none() && self.auditor.uncompared.may_decide(call) {
             return self.give_up_scene("model-write-across-fork", now);
