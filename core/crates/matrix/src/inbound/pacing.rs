@@ -97,6 +97,23 @@ pub(super) fn is_waiting(cx: &Context, event: &Event) -> bool {
     places(cx).get(&event.id).is_some()
 }
 
+/// Takes an event out of its queue, because it may have crossed since the database was copied.
+pub(crate) fn give_up(cx: &Context, event: &Event) {
+    let Some(sender) = places(cx).get(&event.id) else { return };
+    let mut waiting = queue(cx, &sender).from("", usize::MAX).into_iter();
+    let Some((key, _)) = waiting.find(|it| it.1.event == event.id) else { return };
+
+    remove(cx, &sender, &key, &event.id);
+    super::commands::finish(cx, event);
+}
+
+fn remove(cx: &Context, sender: &str, key: &str, event: &str) {
+    queue(cx, sender).delete(key);
+    places(cx).delete(event);
+    files::forget(cx, event);
+    cx.table("counts").put(PACED, &(length(cx, &cx.link) - 1));
+}
+
 /// Carries the events whose pause is over. Returns when the next pause ends.
 pub(super) async fn release(cx: &Context) -> Result<u64> {
     let mut next = NEVER;
@@ -119,13 +136,10 @@ async fn release_queue(cx: &Context, sender: &str, until: u64) -> Result {
             return Ok(());
         }
 
-        queue(cx, sender).delete(&key);
-        places(cx).delete(&waiting.event);
-        files::forget(cx, &waiting.event);
+        remove(cx, sender, &key, &waiting.event);
         if let Some(event) = &event {
             super::commands::finish(cx, event);
         }
-        cx.table("counts").put(PACED, &(length(cx, &cx.link) - 1));
     }
     pauses(cx).delete(sender);
     Ok(())

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Survey, anchors};
 use crate::chat::MESSAGE;
 use crate::failure::Result;
-use crate::inbound::refusals;
+use crate::inbound::{pacing, refusals};
 use crate::keys::digest;
 use crate::links::Context;
 use crate::matrix::event::Event;
@@ -39,6 +39,7 @@ pub(super) fn note(cx: &Context, survey: &Survey, event: &Event) {
     let may_have_crossed =
         survey.is_room_gone || (cx.record().since_event..=survey.expired_until).contains(&event.time());
     if may_have_crossed && is_unplaced(cx, event) {
+        pacing::give_up(cx, event);
         list(cx, survey.matrix_room(cx), event);
     }
 }
