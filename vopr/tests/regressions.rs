@@ -157,6 +157,8 @@ fn matrix_seeds_that_once_failed_pass() {
         (180_048_702_199, "a restore of the homeserver loses a redaction that a blocked link has carried"),
         (180_048_703_562, "the database is lost just after a delayed event of an expired entry"),
         (180_048_704_315, "each search finds another fetched event, while the last moves into the page"),
+        (180_048_704_972, "a reaction that waits is older than all entries at a rebuild"),
+        (180_048_705_091, "an older database still holds a message back that has crossed and expired"),
         (180_048_610_457, "a second gap opens at the end of the wait for the first"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");

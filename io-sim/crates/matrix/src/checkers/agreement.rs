@@ -35,7 +35,9 @@ pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
         {
             compared += 1;
             end.excuse(check_message(end, event, message), || {
-                end.loss(at).or_else(|| end.lost_event(at)).or_else(|| lost_relation(end, event))
+                let loss = end.loss(at).or_else(|| end.lost_event(at));
+                loss.or_else(|| lost_relation(end, event))
+                    .or_else(|| skipped_relation(end, draft.room, event))
             })?;
         }
     }
@@ -48,6 +50,21 @@ fn lost_relation(end: &End<'_>, event: &Event) -> Option<&'static str> {
     let lost = end.run.homeserver.lost.iter();
     let mut targets = lost.filter_map(|it| it.relation("m.replace").or(it.relation("m.annotation")));
     targets.any(|it| parts.contains(&it)).then_some("matrix-event-lost")
+}
+
+/// Whether a rebuild has skipped a Matrix user's edit or reaction, which had waited for longer than retention keeps entries.
+fn skipped_relation(end: &End<'_>, room: usize, event: &Event) -> Option<&'static str> {
+    let parts = parts(end, event);
+    let is_related = |it: &Event| {
+        let target = it.relation("m.replace").or(it.relation("m.annotation"));
+        target.is_some_and(|id| parts.contains(&id))
+    };
+    let has_not_crossed =
+        |it: &Event| MATRIX_USERS.contains(&it.sender.as_str()) && end.run.host.entries_of(&it.id).is_empty();
+
+    let visible = end.run.homeserver.rooms.events.iter().filter(|it| it.is_visible());
+    let mut skipped = visible.filter(|it| is_related(it) && has_not_crossed(it));
+    skipped.find_map(|it| end.event_before_rebuild(room, it))
 }
 
 /// The ids of a message's first event, and of those of its further files.

@@ -46,8 +46,13 @@ impl End<'_> {
     fn expiry_at_rebuild(&self, at: usize) -> Option<&'static str> {
         let draft = &self.run.ledger.drafts[at];
         let event = self.copies[at].events.first().filter(|it| draft.is_from_matrix && it.is_visible())?;
-        let first = self.run.ledger.writes.first_at_rebuild[draft.room]?;
-        let (_, oldest) = self.run.backend.logs[draft.room].range(first..).next()?;
+        self.event_before_rebuild(draft.room, event)
+    }
+
+    /// The same for any event.
+    pub(super) fn event_before_rebuild(&self, room: usize, event: &Event) -> Option<&'static str> {
+        let first = self.run.ledger.writes.first_at_rebuild[room]?;
+        let (_, oldest) = self.run.backend.logs[room].range(first..).next()?;
 
         let written = event.time.unwrap_or(EPOCH_MS + event.stored_at);
         (written <= number(&oldest["time"]) / 1_000_000).then_some("matrix-expired-at-rebuild")
