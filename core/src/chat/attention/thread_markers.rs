@@ -35,7 +35,10 @@ impl Chat {
         row: &MemberRow,
     ) -> ThreadReader {
         // After a reset of the shard's time, a time of joining in the future would hide all new replies.
-        let joined = Some(row.joined.get()).filter(|time| *time <= self.timestamp.saturating_add(SECOND));
+        // A state that comes from a checkpoint has no timestamp until its next op.
+        let is_credible = |time: &u64| self.timestamp == 0 || *time <= self.timestamp.saturating_add(SECOND);
+        let joined = Some(row.joined.get()).filter(is_credible);
+
         let markers = self.thread_markers(source, id, user);
         ThreadReader { hash: user_hash(user), joined: joined.unwrap_or(0), markers }
     }
