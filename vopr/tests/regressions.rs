@@ -55,6 +55,7 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_048_620_180, "a recovery keeps an attempt of a draft that had no reply"),
     (180_048_623_355, "a recovery keeps the uncommitted creation of a global room"),
     (180_048_626_265, "a replica counts unread replies before its first op after a restart"),
+    (180_048_720_365, "the lost history skips an expired entry of a webhook after its fork"),
     (26, "an edge drains before a client has logged in"),
     (119, "the login of a terminal is refused for a while"),
     (705, "a recovery loses the id of the directory's beginning"),

@@ -33,7 +33,7 @@ pub struct Webhooks {
     prefixes: BTreeMap<String, Cluster>,
     cluster: Cluster,
     forks: Vec<Fork>,
-    /// The number of requests before each fork.
+    /// The number of requests before each fork, and at the end of its operation. The lost history can send until then.
     requests_at_forks: Vec<u64>,
     /// The shards from which each entry was sent, with its op.
     locations: BTreeMap<EntryId, BTreeSet<(Option<ShardId>, u64)>>,
@@ -91,6 +91,10 @@ impl Checker for Webhooks {
                 if fork.cause == Operation::Restore {
                     self.cluster = Cluster::Restored(fork.cluster);
                 }
+                Ok(())
+            }
+            ClientEvent::Notice(Notice::Ended(Operation::Recovery | Operation::Promotion, _)) => {
+                self.requests_at_forks.push(self.requests);
                 Ok(())
             }
             ClientEvent::Webhook(WebhookEvent::Owed(owed)) => self.check(owed),
