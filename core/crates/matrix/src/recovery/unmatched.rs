@@ -24,19 +24,20 @@ struct Unmatched {
     seq: u64,
     /// Unix milliseconds. A restore of the cluster uses sequence numbers again, but not times.
     time: u64,
-    /// Otherwise it may stand for a redaction.
+    /// It is a message, an edit or an added reaction. Any other entry can match only a redaction.
     is_content: bool,
-    /// The message of an edit or a reaction, or zero.
+    /// The sequence of the message that an edit or a reaction changes, or zero.
     changed: u64,
 }
 
-/// It outlasts the arrival of its event, because edits and reactions may still follow.
+/// The row of an unmatched entry by sequence. It stays after the entry's event has arrived, because the message's edits
+/// and reactions may arrive later, and must know of its erasure.
 #[derive(Debug, Serialize, Deserialize)]
 struct Place {
-    /// Of its [`Unmatched`].
+    /// The key of the entry's [`Unmatched`] row.
     key: String,
     time: u64,
-    /// It counts only once the entry has expired.
+    /// The link has read its erasure. This is used only once the entry has expired and cannot be read.
     is_erased: bool,
     /// Unix milliseconds.
     waits_until: u64,
@@ -89,7 +90,7 @@ fn forget(cx: &Context, seq: u64) {
     }
 }
 
-/// Takes the erased entry, unless it has expired.
+/// Records the erasure of a waiting entry. `erased` is the entry at `seq`, or `None` if it has expired.
 pub(crate) fn note_erasure(cx: &Context, seq: u64, erased: Option<&Entry>) {
     let Some(place) = places(cx).get(&ordered(seq)) else { return };
     if erased.is_some_and(|it| it.time / NANOSECONDS_PER_MS != place.time) {
