@@ -70,6 +70,8 @@ test("pending messages survive a reload, and two tabs that share them send each 
   net.isUp = true;
   for (const each of [page, tab]) {
     await each.evaluate(() => dispatchEvent(new Event("online")));
+    // The page takes no message until it knows the room, and the reload may have come before that was stored.
+    await each.locator(".tc-titles p").waitFor();
     // This is sent behind the tab's copies, so none of them is still on its way afterwards.
     await send(each, `done ${expected.length}`);
     expected.push(`done ${expected.length}`);
