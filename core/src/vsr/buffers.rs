@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::checkpoint::block_io::{FETCHES_MAX, PARTS_MAX, SERVED_MAX};
 use super::edges::reads::{LONG_QUERIES_MAX, QUERIES_MAX, READS_MAX};
+use super::log::reorder_buffer::ReorderBuffer;
 use crate::pool::Class;
 use crate::store::superblock::{ShardConfig, Superblock};
 
@@ -25,8 +26,14 @@ pub fn pool_classes(config: &ShardConfig, frames: usize) -> Vec<Class> {
     // Blocks: fetched, served, transferred, being written. Entries come in all sizes, so each class may
     // have to serve all holders. Only blocks never need a buffer larger than a block.
     let blocks = 2 * FETCHES_MAX + SERVED_MAX + 2 * PARTS_MAX;
-    let entries =
-        6 * pipeline + super::edges::feed::RING + LONG_QUERIES_MAX + blocks + super::log::repair::READS + 9;
+    let reordered = ReorderBuffer::capacity(pipeline);
+    let entries = 5 * pipeline
+        + reordered
+        + super::edges::feed::RING
+        + LONG_QUERIES_MAX
+        + blocks
+        + super::log::repair::READS
+        + 9;
     let count = entries + requests + 8 + frames;
 
     let mut sizes = vec![SMALL_BUFFER, Superblock::COPY, block, slot];

@@ -7,6 +7,7 @@ use crate::shard::PIPELINE_MAX;
 use crate::vsr::checkpoint::block_io::{FETCHES_MAX, SERVED_MAX};
 use crate::vsr::edges::feed::RING;
 use crate::vsr::edges::reads::{QUERIES_MAX, READS_MAX};
+use crate::vsr::log::reorder_buffer::ReorderBuffer;
 use crate::vsr::log::repair::{BUDGET, READS};
 use crate::vsr::replica::Replica;
 
@@ -43,7 +44,11 @@ impl<M: Machine> Replica<M> {
             load("entries in flight", self.pipeline.entries_in_flight(), PIPELINE_MAX),
             load("sessions", self.sessions.iter().count(), sessions),
             load("leases", self.edges.last_seen.len(), sessions),
-            load("early prepares", self.reorder_buffer.len(), usize::from(self.config.pipeline)),
+            load(
+                "early prepares",
+                self.reorder_buffer.len(),
+                ReorderBuffer::capacity(self.config.pipeline.into()),
+            ),
             load("entries asked for", asked, BUDGET + 1),
             load("slots being read", slots, READS),
             load("blocks being fetched", fetched, FETCHES_MAX),

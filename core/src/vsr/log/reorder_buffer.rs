@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use zerocopy::FromBytes;
 
+use super::repair::BUDGET;
 use crate::pool::SharedBuffer;
 use crate::wire::entry::{ENTRY_HEADER, EntryHeader};
 
@@ -20,8 +21,15 @@ pub(in crate::vsr) struct ReorderBuffer {
 }
 
 impl ReorderBuffer {
-    pub(in crate::vsr) fn new(capacity: usize) -> Self {
+    pub(in crate::vsr) fn new(pipeline: usize) -> Self {
+        let capacity = Self::capacity(pipeline);
         Self { entries: Vec::with_capacity(capacity), capacity }
+    }
+
+    /// The buffer holds a pipeline, or all the answers to a repair request. One dropped answer delays repair
+    /// until its timeout, so that a backup can stay behind a busy primary forever.
+    pub(in crate::vsr) fn capacity(pipeline: usize) -> usize {
+        pipeline.max(BUDGET)
     }
 
     /// Keeps the entry of `op`. Returns false if it is a duplicate, or the buffer is full and holds no higher

@@ -95,13 +95,13 @@ fn a_duplicate_entry_is_acknowledged_again_unless_it_is_a_repair() {
 #[test]
 fn the_reorder_buffer_keeps_the_lowest_ops_and_the_gap_is_requested() {
     let mut one = replica(1);
-    let log = headers(&one, 9);
-    for op in [9, 5, 4, 3, 2] {
+    let log = headers(&one, 10);
+    for op in (2..=10).rev() {
         prepare(&mut one, &log[op]);
     }
     assert_eq!(commands_of(|effects| one.repair_turn(effects)), [(0, Command::RequestPrepare)]);
     prepare(&mut one, &log[1]);
-    assert_eq!(one.journal.head, 5);
+    assert_eq!(one.journal.head, 9, "it holds a repair's answers, which are more than a pipeline");
     assert!(one.reorder_buffer.insert(log[5].op.get(), message(&one, &log[5])));
     one.accept_early(&mut vec![]);
     assert_eq!(one.reorder_buffer.len(), 0, "entries at or below the head hold no buffer");
