@@ -98,6 +98,26 @@ impl<S: Suite> Scenario<S> {
         is_excused
     }
 
+    /// A logout takes effect only once its device has sent all drafts, which may be during another device's flush. The
+    /// application then accepts the revocation, and flushes again. Returns whether it has.
+    pub(crate) fn repeat_paused_flush(
+        &mut self,
+        at: usize,
+        command: Option<&Command>,
+        outcome: &Result<Value, Failure>,
+    ) -> bool {
+        let is_flush = matches!(command, Some(Command::History(HistoryCommand::Flush)));
+        let is_paused = outcome.as_ref().is_err_and(|it| it.is(Cause::BackupPaused));
+        let has_revoked = self.hosts.iter().any(|it| it.is_revoked && it.user == self.hosts[at].user);
+        if !(is_flush && is_paused && has_revoked) {
+            return false;
+        }
+
+        self.enable_backup(at);
+        self.command(at, Command::History(HistoryCommand::Flush));
+        true
+    }
+
     fn readers_of_backup(&self) -> Vec<usize> {
         let has_key = |at: &usize| self.hosts[*at].is_live() && self.first_device(*at) == OWNER;
         (0..self.hosts.len()).filter(|at| self.succession.has_backup && has_key(at)).collect()

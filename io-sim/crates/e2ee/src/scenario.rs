@@ -399,7 +399,9 @@ impl<S: Suite> Scenario<S> {
     /// A draft with a key is judged like any other, unless its key was used.
     fn on_outcome(&mut self, at: usize, id: &str, outcome: Result<Value, Failure>) -> Verdict {
         let command = self.hosts[at].commands.remove(id);
-        if self.excuses_failed_flush(at, command.as_ref(), &outcome) {
+        if self.excuses_failed_flush(at, command.as_ref(), &outcome)
+            || self.repeat_paused_flush(at, command.as_ref(), &outcome)
+        {
             return Ok(());
         }
         let Some(Command::SendWith(draft, _)) = command else { return self.on_done(at, command, outcome) };
