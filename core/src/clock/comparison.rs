@@ -154,6 +154,17 @@ impl NodeClock {
         self.system.saturating_sub(cluster) / 1_000_000
     }
 
+    pub(super) fn lead_in_dispute(&self) -> Duration {
+        if self.standing != Standing::Disputed {
+            return Duration::ZERO;
+        }
+
+        // An expired sample counts too, because the dispute lasts until the next decision.
+        let others = self.comparison.samples.values().flatten();
+        let earliest = others.map(|it| it.origin).fold(self.origin, i64::min);
+        Duration::from_nanos(self.origin.abs_diff(earliest))
+    }
+
     fn samples(&self) -> impl Iterator<Item = &Sample> {
         self.comparison.samples.values().flatten().filter(|sample| self.mono.since(sample.asked) <= FRESH)
     }

@@ -44,6 +44,8 @@ pub struct ClockState {
     pub standing: Standing,
     /// How far the system clock is ahead of the node's time. Zero while it is followed.
     pub step_ms: i64,
+    /// During a dispute, how far the node's time is ahead of the earliest that another node has shown.
+    pub(crate) lead: Duration,
     /// How often the node's time has moved by more than [`STEP_MAX`].
     pub jumps: u32,
     /// A primary whose shard is ahead is to set it back to the node's time.
@@ -119,6 +121,7 @@ impl NodeClock {
         ClockState {
             standing: self.standing,
             step_ms: self.system.saturating_sub(self.origin) / 1_000_000,
+            lead: self.lead_in_dispute(),
             jumps: self.jumps,
             resets_shards: is_wanted && self.standing == Standing::Agreed,
         }

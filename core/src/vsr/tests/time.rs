@@ -119,6 +119,16 @@ fn a_slow_clock_sample_does_not_replace_a_precise_one() {
 }
 
 #[test]
+fn a_sole_voter_follows_the_earliest_node_while_its_time_is_disputed() {
+    let mut one = one_of(Members::first(1, 1).unwrap(), 0);
+    one.clock.node.lead = ms(700);
+    assert_eq!(one.timestamp(1), NOW.wall.0 - 700_000_000);
+
+    one.clock.node.lead = Duration::ZERO;
+    assert_eq!(one.timestamp(1), NOW.wall.0);
+}
+
+#[test]
 fn without_agreement_time_continues_from_the_last_entry() {
     let mut one = replica(1);
     let first = EntryHeader { timestamp: 5.into(), ..headers(&one, 1)[1] };

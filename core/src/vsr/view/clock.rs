@@ -96,7 +96,7 @@ pub(in crate::vsr) struct Clock {
     /// Since when our clock has disagreed with the majority.
     disagrees_since: Option<Instant>,
     /// What the node knows about our own clock.
-    pub(super) node: ClockState,
+    pub(in crate::vsr) node: ClockState,
 }
 
 impl Clock {
@@ -238,7 +238,11 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn timestamp(&mut self, earliest: u64) -> u64 {
         let now = self.now;
         let quorum = self.clock_quorum();
-        let time = if let Some(agreed) = self.clock.agreed(now, quorum) {
+        let time = if quorum == 1 && !self.clock.node.lead.is_zero() {
+            // A sole voter has no peers' clocks, but its node knows of an earlier one.
+            let lead = u64::try_from(self.clock.node.lead.as_nanos()).unwrap_or(u64::MAX);
+            self.clock.continued(earliest, now.mono).max(now.wall.0.saturating_sub(lead))
+        } else if let Some(agreed) = self.clock.agreed(now, quorum) {
             now.wall.0.clamp(wall_at(agreed.low, now.mono), wall_at(agreed.high, now.mono))
         } else {
             let others = self.clock.earliest(now, self.clocks_needed()).unwrap_or(0);
