@@ -1,7 +1,7 @@
 //! Messages that were written slowly enough for slow mode, but arrive faster, and those whose file is late.
 //! Each sender's wait in a queue of their own.
 //!
-//! Invariant: a sender's messages keep their order, and an edit or a reaction follows its message.
+//! Invariant: a sender's messages and edits keep their order, and an edit or a reaction follows its message.
 
 use alloc::format;
 use alloc::string::String;
@@ -62,7 +62,9 @@ fn append(cx: &Context, sender: &str, event: &Event) {
 /// Queues a message, an edit or a reaction if it must follow a waiting message. Returns whether it waits.
 pub(super) fn follows_waiting(cx: &Context, event: &Event) -> bool {
     let sender = places(cx).get(&event.id).or_else(|| match event.relation() {
-        Some(("m.replace" | "m.annotation", target)) => places(cx).get(target),
+        // An earlier edit may still wait, although its message has crossed.
+        Some(("m.replace", target)) => places(cx).get(target).or_else(|| Some(event.sender.clone())),
+        Some(("m.annotation", target)) => places(cx).get(target),
         _ => Some(event.sender.clone()),
     });
     let is_behind = |sender: &String| queue(cx, sender).first().is_some_and(|it| it.1.event != event.id);
