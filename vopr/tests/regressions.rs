@@ -123,6 +123,21 @@ fn cluster_seeds_that_once_failed_pass() {
     }
 }
 
+/// Each with its workloads and operations.
+const MIXED_SEEDS: &[(&str, u64, &str)] = &[
+    ("devices+recovery", 180_048_730_147, "a logout takes effect during another device's flush"),
+    ("bridge+promotion", 180_048_733_046, "a sole voter boots with a clock that one node disputes"),
+];
+
+#[test]
+#[ignore = "slow; .ci/nightly runs it"]
+fn seeds_of_named_mixes_that_once_failed_pass() {
+    for &(mix, seed, cause) in MIXED_SEEDS {
+        let simulation = Simulation::named(&format!("cluster,with={mix}"), seed).unwrap();
+        assert_eq!(judge_simulation(&simulation), None, "{cause}");
+    }
+}
+
 #[test]
 #[ignore = "slow; .ci/nightly runs it"]
 fn global_seeds_that_once_failed_pass() {
@@ -162,6 +177,9 @@ fn matrix_seeds_that_once_failed_pass() {
         (180_048_704_972, "a reaction that waits is older than all entries at a rebuild"),
         (180_048_705_091, "an older database still holds a message back that has crossed and expired"),
         (180_048_610_457, "a second gap opens at the end of the wait for the first"),
+        (180_048_740_230, "a delayed event arrives while a deleted room's events are redacted"),
+        (180_048_740_376, "an older database owes a redaction in a room that the bot has left"),
+        (180_048_741_885, "an edit arrives while an earlier edit waits for slow mode"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }

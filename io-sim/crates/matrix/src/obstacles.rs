@@ -117,6 +117,28 @@ impl Scenario {
         }
     }
 
+    /// An older database may lack a redaction in a replaced room that the bot has left since, and cannot check it there.
+    pub(crate) fn invite_bot_back(&mut self) {
+        let Some(bridge) = self.host.bridge.as_ref().filter(|_| self.ledger.drafts_before_rebuild > 0) else {
+            return;
+        };
+        let Some((_, replaced)) = self.matrix_rooms[LOBBY].split_last().filter(|_| self.adopts) else {
+            return;
+        };
+
+        let bot = names().bot();
+        let links = bridge.links(self.ledger.now);
+        let errors = Vec::from_iter(links.iter().filter_map(|it| it.error.as_ref()));
+        for room in replaced {
+            let advice = format!("Let {bot} redact in {room} ");
+            let is_asked = errors.iter().any(|it| it.message.contains(&advice));
+            if is_asked && self.homeserver.rooms.membership(room, &bot) == "leave" {
+                self.homeserver.rooms.store(Event::member(room, ADMIN, &bot, "invite"));
+                self.ledger.exceptions.borrow_mut().push("matrix-bot-invited-back");
+            }
+        }
+    }
+
     pub(crate) fn maybe_delete_user(&mut self) {
         if self.ledger.chance(if self.ledger.has_retention { 60 } else { 5 }) {
             self.ledger.obstacles.deletes_user = true;

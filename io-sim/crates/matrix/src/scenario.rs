@@ -269,6 +269,7 @@ impl Scenario {
         if self.pace.has_faults() {
             self.due = now + CALM_PHASE_MS;
         }
+        self.invite_bot_back();
 
         let is_done = match self.phase {
             Phase::Linking => self.links[..BOARD] == [LinkState::Linked; 2],

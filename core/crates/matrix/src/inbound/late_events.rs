@@ -14,7 +14,8 @@ use crate::failure::Result;
 use crate::links::Context;
 use crate::matrix::Timeline;
 use crate::matrix::event::Event;
-use crate::recovery::resumption::is_outdated;
+use crate::outbound::sending;
+use crate::recovery::resumption::{is_outdated, redact_returned};
 
 /// A server's last handled event is usually among the first few before its new one.
 const FIRST_PAGE: usize = 10;
@@ -73,6 +74,8 @@ pub(super) async fn find(cx: &Context, page: &Timeline) -> Result<Vec<LateEvent>
         }
         Err(failure) => return Err(failure),
     };
+
+    redact_returned(cx, earlier.newest_first.iter().filter(|it| index_in(page, it).is_none())).await?;
 
     let late = select(cx, &earlier, page);
     let outcome = Outcome { read: &earlier.newest_first, is_routine, has_news, has_found: !late.is_empty() };
@@ -157,7 +160,12 @@ fn was_handled(cx: &Context, event: &Event) -> bool {
 /// A repeated state event could undo a later decision, so it counts only once it is announced.
 fn is_due(cx: &Context, event: &Event) -> bool {
     let counts = event.state_key().is_none() || queue::position(cx, &event.id).is_some();
-    counts && is_new(cx, event) && !is_outdated(cx, event)
+    counts && (is_new(cx, event) || has_returned(cx, event)) && !is_outdated(cx, event)
+}
+
+/// Whether the link has sent it and forgotten it. A restored homeserver fetches even its own events from other servers.
+fn has_returned(cx: &Context, event: &Event) -> bool {
+    cx.names.is_ours(&event.sender) && sending::has_mark(cx, event) && !cx.has_seen(&event.id)
 }
 
 fn index_in(page: &Timeline, event: &Event) -> Option<usize> {

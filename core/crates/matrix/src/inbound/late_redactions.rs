@@ -37,6 +37,14 @@ pub(crate) fn announce(shared: &Shared, event: &Event) {
     }
 }
 
+/// A restored homeserver puts new events before the positions that it had given out.
+pub(crate) fn forget_positions(cx: &Context) {
+    let positions = cx.table::<String>(POSITIONS);
+    for (room, _) in positions.from("", usize::MAX) {
+        positions.delete(&room);
+    }
+}
+
 pub(super) async fn read_replaced(cx: &Context) -> Result {
     if cx.now() < cx.link.late_redactions.borrow().due_at {
         return Ok(());
@@ -71,6 +79,8 @@ async fn read_page(
     takes_moderators: bool,
 ) -> Result<Option<String>> {
     let Some(page) = unless_refused(cx.timeline(room, from, false).await)? else { return Ok(None) };
+    anchors::note_ahead(cx, &page);
+
     for event in page.events.iter().flatten().filter(|it| it.kind == REDACTION_EVENT) {
         let Some((_, target)) = event.redacts().and_then(|it| cx.mapping_of(it)) else { continue };
         // An older redaction of a moderator may have been refused, and forgotten since.
@@ -78,7 +88,6 @@ async fn read_page(
         let is_due = target.sender == event.sender || (takes_moderators && is_recent);
 
         if is_due && !target.is_redacted && !cx.names.is_ours(&event.sender) && !cx.has_seen(&event.id) {
-            anchors::note_ahead(cx, event);
             super::carry(cx, event).await?;
             cx.mark_seen(&event.id);
         }

@@ -34,7 +34,7 @@ pub(crate) struct SearchSchedule {
 enum Unsettled {
     /// A count of events would not do, because the fetched events add to it.
     After(String),
-    /// Events were carried without a search.
+    /// Events were carried without a search, or the homeserver was restored.
     Unknown,
 }
 
@@ -125,6 +125,12 @@ pub(super) fn finish(cx: &Context, outcome: &Outcome<'_>) {
 /// Notes that another server's event is about to be carried without a search.
 pub(super) fn skip(cx: &Context) {
     stored(cx).put(UNSETTLED, &Unsettled::Unknown);
+}
+
+/// Has the link search as far back as it can, because a restored homeserver may have gaps anywhere.
+pub(crate) fn after_restore(cx: &Context) {
+    stored(cx).put(UNSETTLED, &Unsettled::Unknown);
+    search_soon(&cx.link);
 }
 
 /// Counts the failure of a search that the link must wait for. A routine search is then due again.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::failure::{Code, Result, unless_refused};
+use crate::inbound::late_redactions;
 use crate::links::Context;
 use crate::matrix::event::Event;
 use crate::matrix::{MEMBER_EVENT, REDACTION_EVENT, Request, Timeline};
@@ -30,7 +31,7 @@ struct Anchor {
     event: String,
 }
 
-/// The name for the last redaction that the link has carried apart from its position, in the Matrix room with this index.
+/// The name for the last event that the link has read apart from its position, in the Matrix room with this index.
 fn ahead_in(room: usize) -> String {
     format!("ahead-{room}")
 }
@@ -77,10 +78,11 @@ pub(crate) fn note_read(cx: &Context, page: &Timeline) {
     }
 }
 
-/// Takes a redaction from a page that the link's position does not pass.
-pub(crate) fn note_ahead(cx: &Context, redaction: &Event) {
-    let name = ahead_in(cx.index_of(redaction));
-    anchors(cx).put(&name, &Anchor { room: redaction.room().into(), event: redaction.id.clone() });
+/// Takes a page that is read only for redactions, so that the link's position does not pass it.
+pub(crate) fn note_ahead(cx: &Context, page: &Timeline) {
+    let Some(last) = page.events.iter().flatten().last() else { return };
+    let name = ahead_in(cx.index_of(last));
+    anchors(cx).put(&name, &Anchor { room: last.room().into(), event: last.id.clone() });
 }
 
 /// Sends a request. If it reads or extends a link's timeline, the homeserver must first show the link's anchors.
@@ -126,9 +128,11 @@ fn note_response(cx: &Context, request: Request, body: &str) {
 }
 
 fn note_redacted(cx: &Context, target: Anchor) {
+    let is_repeated = was_redacted(cx, &target.event) || cx.record().recovery.is_homeserver_behind;
     cx.table("redactions").put(&target.event, &true);
+
     // A redaction that the homeserver accepts and never applies must not start one recovery after another.
-    if !cx.record().recovery.is_homeserver_behind {
+    if !is_repeated {
         anchors(cx).put(REDACTED, &target);
     }
     cx.wake_direction(Direction::FromMatrix);
@@ -169,6 +173,7 @@ fn begin_recovery(cx: &Context) {
     for (name, _) in anchors(cx).from("", usize::MAX) {
         anchors(cx).delete(&name);
     }
+    late_redactions::forget_positions(cx);
     cx.update(|it| it.recovery.is_homeserver_behind = true);
     cx.add_notice("The bridge's homeserver has lost some events of this room. They are not copied again.");
 

@@ -192,7 +192,11 @@ pub(super) fn note_carried_redaction(cx: &Context, event: &Event) {
 
 fn match_carried(cx: &Context, survey: &mut Survey, event: &Event) {
     let Some(found) = entry_for(cx, event) else { return unplaced::note(cx, survey, event) };
-    survey.horizon = Some(Horizon { event: event.id.clone(), time: found.time });
+
+    // A blocked link carries redactions ahead of its backlog.
+    if event.kind != REDACTION_EVENT {
+        survey.horizon = Some(Horizon { event: event.id.clone(), time: found.time });
+    }
 
     if event.kind == REDACTION_EVENT && event.redacts().is_some() {
         note_carried_redaction(cx, event);
@@ -338,6 +342,24 @@ fn with_event(room: usize, mapping: Mapping, event: &Event) -> Mapping {
 /// Stores the mapping of an event that the homeserver has shown only after the survey.
 pub(super) fn restore_late_mapping(cx: &Context, seq: u64, mapping: Mapping, event: &Event) {
     restore_mapping(cx, seq, with_event(cx.index_of(event), mapping, event));
+}
+
+/// Maps an event that the link had sent, and that the homeserver has shown only after a rebuild. If its entry is gone, is
+/// still to be sent or has another event, it remains a stray.
+pub(crate) async fn adopt_returned(cx: &Context, event: &Event) -> Result {
+    let mark = &event.content()[MARK];
+    let seq = number_in(&mark["seq"]);
+    if number_in(&mark["epoch"]) != cx.link.epoch || seq >= cx.record().next {
+        return Ok(());
+    }
+    let Some(entry) = cx.entry(seq).await?.filter(|it| shows(cx, event, it)) else { return Ok(()) };
+
+    let mapping = Mapping { reaction: reaction_in(cx, event), ..mapping_for(&entry) };
+    adopt(cx, seq, number_in(&mark["file"]) as usize, with_event(cx.index_of(event), mapping, event));
+    if cx.has_seen(&event.id) {
+        unmatched::repeat_erasures(cx, &entry, event).await?;
+    }
+    Ok(())
 }
 
 /// It does not count as carried again.

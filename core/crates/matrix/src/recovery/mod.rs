@@ -72,7 +72,7 @@ pub(crate) struct Survey {
     is_reported: bool,
 }
 
-/// The last event that has an entry. Events are handled in order, so the earlier events have been handled too.
+/// The last event that has an entry and is no redaction. Such events are handled in order, so the earlier events have been handled too.
 #[derive(Clone, Debug)]
 struct Horizon {
     event: String,
@@ -244,6 +244,10 @@ fn finish(cx: &Context, survey: &Survey) {
         cx.update(|it| it.recovery.expired_until = it.recovery.expired_until.max(survey.expired_until));
         gaps::note_rebuild(cx);
         unmatched::note_all(cx);
+    }
+    // A new database cannot tell whether the homeserver was restored too.
+    if cx.record().recovery.is_homeserver_behind || cx.record().recovery.is_database_behind {
+        search_schedule::after_restore(cx);
     }
     cx.update(|it| {
         it.has_missed = true;

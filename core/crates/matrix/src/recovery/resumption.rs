@@ -22,11 +22,7 @@ pub(super) async fn pass_page(cx: &Context, survey: &mut Survey, page: &Timeline
     let room = survey.matrix_room(cx);
     for event in page.events.iter().flatten() {
         events::match_fetched(cx, survey, event).await?;
-        if event.redacted_by().is_none() && is_redaction_lost(cx, event) {
-            // In this order, because a repeated page would skip a redacted event.
-            erase_if_removed(cx, event).await?;
-            redactions::redact(cx, &room, &event.id, &event.sender).await?;
-        }
+        repeat_lost_redaction(cx, &room, event).await?;
         unplaced::redact_after_target(cx, &room, event).await?;
     }
 
@@ -59,6 +55,28 @@ fn set_position(cx: &Context, survey: &Survey) {
             replaced.token.clone_from(&survey.token);
         }
     });
+}
+
+/// Takes events that the link has read in its current Matrix room. A restored homeserver may fetch a handled event again
+/// after the resumption, and without its redaction.
+pub(crate) async fn redact_returned(cx: &Context, events: impl Iterator<Item = &Event>) -> Result {
+    let room = cx.matrix_room();
+    for event in events {
+        if cx.has_seen(&event.id) && !redactions::is_due(cx, &event.id) {
+            repeat_lost_redaction(cx, &room, event).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn repeat_lost_redaction(cx: &Context, room: &str, event: &Event) -> Result {
+    if event.redacted_by().is_some() || !is_redaction_lost(cx, event) {
+        return Ok(());
+    }
+
+    // In this order, because a repeated page would skip a redacted event.
+    erase_if_removed(cx, event).await?;
+    redactions::redact(cx, room, &event.id, &event.sender).await
 }
 
 fn is_redaction_lost(cx: &Context, event: &Event) -> bool {

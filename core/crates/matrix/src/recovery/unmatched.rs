@@ -144,10 +144,13 @@ async fn fate_of(cx: &Context, unmatched: &Unmatched) -> Result<Fate> {
     Ok(entry.filter(is_same).map_or(Fate::Lost, Fate::Kept))
 }
 
-/// Stores the mapping, and makes up for the erasures that have found none.
 async fn restore(cx: &Context, entry: &Entry, event: &Event) -> Result {
     events::restore_late_mapping(cx, entry.seq, mapping_for(entry), event);
+    repeat_erasures(cx, entry, event).await
+}
 
+/// Makes up for the erasures that have found no mapping for this entry.
+pub(super) async fn repeat_erasures(cx: &Context, entry: &Entry, event: &Event) -> Result {
     // It is read again, because the link may have passed an erasure since the first read.
     let is_erased = match cx.entry(entry.seq).await? {
         Some(entry) => entry.erased,

@@ -50,6 +50,16 @@ impl Scenario {
         })
     }
 
+    pub(crate) fn upgrade_open_room(&mut self) {
+        self.ledger.count("upgraded rooms");
+        let old = self.matrix_room(LOBBY);
+        let new = self.create_matrix_room();
+
+        let tombstone = json!({"replacement_room": new});
+        self.homeserver.rooms.store(Event::state(&old, ADMIN, "m.room.tombstone", "", tombstone));
+        self.matrix_rooms[LOBBY].push(new);
+    }
+
     fn change_link(&mut self) {
         match (self.links[LOBBY], self.ledger.below(4)) {
             (LinkState::None, _) => {
@@ -58,11 +68,7 @@ impl Scenario {
             }
             (LinkState::Linked, 0) => self.delete_open_room(),
             (LinkState::Linked, 1 | 2) if self.adopts && self.homeserver.is_up(self.ledger.now) => {
-                self.ledger.count("upgraded rooms");
-                let (old, new) = (self.matrix_room(LOBBY), self.create_matrix_room());
-                let tombstone = json!({"replacement_room": new});
-                self.homeserver.rooms.store(Event::state(&old, ADMIN, "m.room.tombstone", "", tombstone));
-                self.matrix_rooms[LOBBY].push(new);
+                self.upgrade_open_room();
             }
             (LinkState::Linked, _) => {
                 let Some(bridge) = &mut self.host.bridge else { return };

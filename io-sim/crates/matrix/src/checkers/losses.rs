@@ -52,10 +52,13 @@ impl End<'_> {
     /// The same for any event.
     pub(super) fn event_before_rebuild(&self, room: usize, event: &Event) -> Option<&'static str> {
         let first = self.run.ledger.writes.first_at_rebuild[room]?;
-        let (_, oldest) = self.run.backend.logs[room].range(first..).next()?;
+        let oldest = self.run.backend.logs[room].range(first..).next();
+        // A later fork may have lost that entry.
+        let last_fork = self.run.ledger.writes.forked_at.last().map(|it| EPOCH_MS + it);
+        let expired_until = oldest.map(|it| number(&it.1["time"]) / 1_000_000).or(last_fork)?;
 
         let written = event.time.unwrap_or(EPOCH_MS + event.stored_at);
-        (written <= number(&oldest["time"]) / 1_000_000).then_some("matrix-expired-at-rebuild")
+        (written <= expired_until).then_some("matrix-expired-at-rebuild")
     }
 
     /// Whether a Matrix user's entry had expired when a rebuild looked for it, so that nothing names its event.

@@ -9,6 +9,7 @@ mod gaps;
 mod late_edits;
 mod lost_redactions;
 mod refetched;
+mod restored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

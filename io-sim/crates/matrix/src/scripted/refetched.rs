@@ -1,4 +1,4 @@
-//! A message that has crossed, and that a restored homeserver fetches again only after a rebuild.
+//! A message that has crossed, and that a restored homeserver fetches again only after a recovery.
 
 use io_sim::application::{Application, Network};
 use serde_json::json;
@@ -88,6 +88,32 @@ fn it_is_redacted_if_its_erased_entry_has_expired() {
         it_is_redacted,
     ];
     check(|seed, _| Box::new(Script::with_retention(seed, [BEGINNING, STEPS].concat().leak(), true)));
+}
+
+#[test]
+fn it_is_redacted_again_if_it_returns_without_its_redaction() {
+    fn it_returns_visible(script: &mut Script, _: &mut dyn Network) -> bool {
+        let mut events = script.run.homeserver.rooms.events.iter_mut();
+        let message = events.find(|it| it.is_late).expect("a step has made it late");
+        message.redacted_by = None;
+
+        // Otherwise the homeserver would accept a repeated redaction by its transaction id.
+        script.run.homeserver.crash(&mut script.run.ledger);
+        true
+    }
+
+    const STEPS: &[Step] = &[
+        the_gap_can_be_filled,
+        another_event_arrives,
+        an_entry_waits::<false>,
+        the_entry_is_erased,
+        it_is_redacted,
+        the_link_has_passed_the_erasure,
+        it_returns_visible,
+        sender_writes,
+        it_is_redacted,
+    ];
+    check(|seed, _| begin(seed, STEPS));
 }
 
 #[test]

@@ -1,0 +1,130 @@
+//! Restores of the homeserver that the link's own position does not show.
+
+use io_sim::application::{Network, OlderStore, number};
+use serde_json::json;
+
+use super::gaps::the_gap_can_be_filled;
+use super::{
+    SENDER, Script, Step, check, last_message_has_crossed, sender_joins_and_writes, the_database_is_lost,
+};
+use crate::actions::{ADMIN, CHAT_USERS};
+use crate::homeserver::rooms::{Event, MESSAGE, REDACTION};
+use crate::ledger::LOBBY;
+
+/// The link has read its replaced rooms and has searched since the last step.
+fn time_passes(script: &mut Script, _: &mut dyn Network) -> bool {
+    script.run.ledger.now > script.step_began_at + 2 * script.run.host.timing.compare
+}
+
+fn an_erasure_is_committed(script: &mut Script, _: &mut dyn Network) -> bool {
+    script.run.backend.logs[LOBBY].values().any(|it| !it["body"]["erased"].is_null())
+}
+
+#[test]
+fn a_redaction_in_a_replaced_room_crosses_after_a_restore_has_shortened_that_room() {
+    fn the_room_is_upgraded(script: &mut Script, _: &mut dyn Network) -> bool {
+        script.run.upgrade_open_room();
+        true
+    }
+
+    fn events_follow_a_backup(script: &mut Script, _: &mut dyn Network) -> bool {
+        script.backup = Some(script.run.copy(OlderStore::Homeserver));
+
+        let room = script.last_event_of_sender().room.clone();
+        for _ in 0..5 {
+            script.run.homeserver.rooms.store(Event::new(&room, ADMIN, "m.call.candidates", json!({})));
+        }
+        true
+    }
+
+    fn the_sender_redacts_after_the_restore(script: &mut Script, cluster: &mut dyn Network) -> bool {
+        script.run.put_back(script.backup.take().expect("a step has made it"), cluster);
+
+        let message = script.last_event_of_sender();
+        let redaction = Event::new(&message.room, SENDER, REDACTION, json!({"redacts": message.id}));
+        script.run.homeserver.rooms.store(redaction);
+        true
+    }
+
+    const STEPS: &[Step] = &[
+        sender_joins_and_writes,
+        last_message_has_crossed,
+        the_room_is_upgraded,
+        time_passes,
+        events_follow_a_backup,
+        time_passes,
+        the_sender_redacts_after_the_restore,
+        an_erasure_is_committed,
+    ];
+    check(|seed, _| Script::begin(seed, STEPS));
+}
+
+fn events_of_ghosts(script: &Script) -> impl Iterator<Item = &Event> {
+    let events = script.run.homeserver.rooms.events.iter();
+    events.filter(|it| it.kind == MESSAGE && it.sender.starts_with("@_tc_"))
+}
+
+fn first_event(script: &Script) -> &Event {
+    events_of_ghosts(script).next().expect("it has crossed")
+}
+
+fn a_chat_user_writes(script: &mut Script, _: &mut dyn Network) -> bool {
+    script.run.publish(LOBBY, CHAT_USERS[0], 0);
+    true
+}
+
+fn events_have_crossed<const COUNT: usize>(script: &mut Script, _: &mut dyn Network) -> bool {
+    events_of_ghosts(script).count() == COUNT
+}
+
+fn the_homeserver_loses_the_first_event(script: &mut Script, _: &mut dyn Network) -> bool {
+    let id = first_event(script).id.clone();
+    let event = script.run.homeserver.rooms.events.iter_mut().find(|it| it.id == id).expect("it was found");
+    event.is_late = true;
+    event.reads_until_fetched = u8::MAX;
+    true
+}
+
+fn the_first_event_is_visible<const IS_EXPECTED: bool>(script: &mut Script, _: &mut dyn Network) -> bool {
+    first_event(script).is_visible() == IS_EXPECTED
+}
+
+#[test]
+fn a_returned_event_of_a_ghost_is_redacted_if_a_rebuild_has_sent_its_entry_again() {
+    const STEPS: &[Step] = &[
+        a_chat_user_writes,
+        events_have_crossed::<1>,
+        the_homeserver_loses_the_first_event,
+        the_database_is_lost,
+        events_have_crossed::<2>,
+        time_passes,
+        the_gap_can_be_filled,
+        the_first_event_is_visible::<false>,
+    ];
+    check(|seed, _| Script::begin(seed, STEPS));
+}
+
+#[test]
+fn a_returned_event_of_a_ghost_stays_until_its_erasure_if_it_is_the_only_one() {
+    fn its_entry_is_erased(script: &mut Script, _: &mut dyn Network) -> bool {
+        let seq = number(&first_event(script).content["tigerchat.entry"]["seq"]);
+        script.run.write(LOBBY, None, "erase", json!({"seq": seq}));
+        true
+    }
+
+    const STEPS: &[Step] = &[
+        a_chat_user_writes,
+        events_have_crossed::<1>,
+        a_chat_user_writes,
+        events_have_crossed::<2>,
+        the_homeserver_loses_the_first_event,
+        the_database_is_lost,
+        time_passes,
+        the_gap_can_be_filled,
+        time_passes,
+        the_first_event_is_visible::<true>,
+        its_entry_is_erased,
+        the_first_event_is_visible::<false>,
+    ];
+    check(|seed, _| Script::begin(seed, STEPS));
+}
