@@ -63,8 +63,8 @@ fn append(cx: &Context, sender: &str, event: &Event) {
 pub(super) fn follows_waiting(cx: &Context, event: &Event) -> bool {
     let sender = places(cx).get(&event.id).or_else(|| match event.relation() {
         // An earlier edit may still wait, although its message has crossed.
-        Some(("m.replace", target)) => places(cx).get(target).or_else(|| Some(event.sender.clone())),
-        Some(("m.annotation", target)) => places(cx).get(target),
+        Some(("m.replace", target)) if cx.mapping_of(target).is_some() => Some(event.sender.clone()),
+        Some(("m.replace" | "m.annotation", target)) => places(cx).get(target),
         _ => Some(event.sender.clone()),
     });
     let is_behind = |sender: &String| queue(cx, sender).first().is_some_and(|it| it.1.event != event.id);
