@@ -180,6 +180,10 @@ fn matrix_seeds_that_once_failed_pass() {
         (180_048_740_230, "a delayed event arrives while a deleted room's events are redacted"),
         (180_048_740_376, "an older database owes a redaction in a room that the bot has left"),
         (180_048_741_885, "an edit arrives while an earlier edit waits for slow mode"),
+        (
+            180_048_742_447,
+            "a deleted user's expired entry is still in flight when the link executes the deletion",
+        ),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }

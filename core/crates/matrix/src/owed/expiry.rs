@@ -63,6 +63,12 @@ pub(crate) async fn advance(cx: &Context, first: u64) -> Result<bool> {
         } else if let Some(author) = cx.author_of(mapping) {
             users::note(cx, &author);
             entries_of(cx, &cx.link, &author).put(&ordered(*seq), seq);
+
+            // The link may have executed the author's deletion while this entry was in flight.
+            let erasure = users::erasure_of(cx, &author).filter(|it| it.covers(mapping.time));
+            if let Some(erasure) = erasure.filter(|_| !mapping.is_redacted) {
+                order_erasure(cx, &cx.link, &author, erasure);
+            }
         }
         counts.put(POSITION, &(seq + 1));
     }
