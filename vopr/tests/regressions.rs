@@ -127,6 +127,11 @@ fn cluster_seeds_that_once_failed_pass() {
 const MIXED_SEEDS: &[(&str, u64, &str)] = &[
     ("devices+recovery", 180_048_730_147, "a logout takes effect during another device's flush"),
     ("bridge+promotion", 180_048_733_046, "a sole voter boots with a clock that one node disputes"),
+    (
+        "model+split+promotion",
+        180_048_736_151,
+        "a paused primary commits after the files of its cancelled shard are deleted",
+    ),
 ];
 
 #[test]

@@ -247,6 +247,11 @@ impl World<'_> {
             }
         }
 
+        let directory = self.agent(host).expect("it runs").directory();
+        if !directory.shards.contains_key(&shard) {
+            self.group_mut(shard).abandoned.push(place);
+        }
+
         self.lost.lose(place);
         self.record(Record::Deleted { node: NodeId(host as u16), shard, replica });
     }

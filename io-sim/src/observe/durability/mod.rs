@@ -202,7 +202,7 @@ impl World<'_> {
             }
         }
 
-        // A primary that has not heard of a fork can still count an acknowledgement from an abandoned file.
+        // A primary that has not heard of a fork, or of its shard's removal, can still count an abandoned file's acknowledgement.
         for &place in &self.groups[&history.shard].abandoned {
             let id = self.id_at(place);
             let is_counted = whole.contains(&id) || harmed.contains(&id);
