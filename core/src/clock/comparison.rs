@@ -159,14 +159,16 @@ impl NodeClock {
             return Duration::ZERO;
         }
 
-        // An expired sample counts too, because the dispute lasts until the next decision.
-        let others = self.comparison.samples.values().flatten();
-        let earliest = others.map(|it| it.origin).fold(self.origin, i64::min);
+        let earliest = self.last_samples().map(|it| it.origin).fold(self.origin, i64::min);
         Duration::from_nanos(self.origin.abs_diff(earliest))
     }
 
+    fn last_samples(&self) -> impl Iterator<Item = &Sample> {
+        self.comparison.samples.values().flatten()
+    }
+
     fn samples(&self) -> impl Iterator<Item = &Sample> {
-        self.comparison.samples.values().flatten().filter(|sample| self.mono.since(sample.asked) <= FRESH)
+        self.last_samples().filter(|sample| self.mono.since(sample.asked) <= FRESH)
     }
 
     /// The known origins of the reference nodes, this one included.
@@ -204,7 +206,8 @@ impl NodeClock {
         self.standing = match found {
             Some((origin, _)) => return self.agree_on(origin),
             None if !is_complete => Standing::Checking,
-            None if self.samples().all(|it| is_close(it.origin, self.origin)) => Standing::Unchecked,
+            // Silence does not end a dispute, so expired samples count.
+            None if self.last_samples().all(|it| is_close(it.origin, self.origin)) => Standing::Unchecked,
             None => Standing::Disputed,
         };
     }

@@ -97,6 +97,14 @@ fn the_first_node_to_boot_does_not_impose_its_time() {
 }
 
 #[test]
+fn a_dispute_outlasts_the_node_that_has_raised_it() {
+    let mut nodes = Nodes::start([DAY, 0, 0], &[0, 1]);
+    nodes.clocks[1] = None;
+    nodes.run();
+    assert_eq!(nodes.clock(0).state().standing, Standing::Disputed);
+}
+
+#[test]
 fn a_dispute_ends_when_the_wrong_clock_is_corrected() {
     let mut nodes = Nodes::start([DAY, 0, 0], &[0, 1]);
     nodes.ahead = [0; 3];
