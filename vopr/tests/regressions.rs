@@ -189,6 +189,9 @@ fn matrix_seeds_that_once_failed_pass() {
             180_048_742_447,
             "a deleted user's expired entry is still in flight when the link executes the deletion",
         ),
+        (180_048_743_880, "a restore loses the redaction of a message that has not crossed"),
+        (180_048_744_096, "a restore puts a message that waits for slow mode back into a gap"),
+        (180_048_746_537, "an older database lacks a ghost that has a name and no event"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }

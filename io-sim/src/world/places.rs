@@ -32,7 +32,7 @@ const AT_KEY_SHARDS: Ppm = 400_000;
 pub(crate) struct Group {
     pub(crate) config: ShardConfig,
     pub(crate) places: Vec<Place>,
-    /// Those that have left `places` with a file that was ahead of a fork, and was kept.
+    /// Those that have left `places` with a file that was ahead of a fork, or because the shard was removed.
     pub(crate) abandoned: Vec<Place>,
     /// The number of ops that its histories have executed.
     pub(crate) executed: usize,

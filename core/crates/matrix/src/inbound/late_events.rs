@@ -14,8 +14,8 @@ use crate::failure::Result;
 use crate::links::Context;
 use crate::matrix::Timeline;
 use crate::matrix::event::Event;
-use crate::outbound::sending;
 use crate::recovery::resumption::{is_outdated, redact_returned};
+use crate::recovery::returned::is_returned;
 
 /// A server's last handled event is usually among the first few before its new one.
 const FIRST_PAGE: usize = 10;
@@ -160,12 +160,7 @@ fn was_handled(cx: &Context, event: &Event) -> bool {
 /// A repeated state event could undo a later decision, so it counts only once it is announced.
 fn is_due(cx: &Context, event: &Event) -> bool {
     let counts = event.state_key().is_none() || queue::position(cx, &event.id).is_some();
-    counts && (is_new(cx, event) || has_returned(cx, event)) && !is_outdated(cx, event)
-}
-
-/// Whether the link has sent it and forgotten it. A restored homeserver fetches even its own events from other servers.
-fn has_returned(cx: &Context, event: &Event) -> bool {
-    cx.names.is_ours(&event.sender) && sending::has_mark(cx, event) && !cx.has_seen(&event.id)
+    counts && (is_new(cx, event) || is_returned(cx, event)) && !is_outdated(cx, event)
 }
 
 fn index_in(page: &Timeline, event: &Event) -> Option<usize> {

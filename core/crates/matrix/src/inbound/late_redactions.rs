@@ -53,7 +53,8 @@ pub(super) async fn read_replaced(cx: &Context) -> Result {
 
     let rooms = cx.record().matrix_rooms[..cx.room_index()].to_vec();
     let positions = cx.table::<String>(POSITIONS);
-    for room in rooms {
+    for (index, room) in rooms.into_iter().enumerate() {
+        anchors::confirm_replaced(cx, index).await?;
         while let Some(end) = read_page(cx, &room, positions.get(&room), true).await? {
             positions.put(&room, &end);
         }

@@ -28,7 +28,7 @@ use crate::matrix::{LEVELS_EVENT, MEMBER_EVENT, MESSAGE_EVENT, NAME_EVENT, REACT
 use crate::outbound::{mentions, sending};
 use crate::output::{Direction, Report};
 use crate::owed::{accounts, redactions};
-use crate::recovery::{anchors, events, resumption, unmatched, unplaced};
+use crate::recovery::{anchors, events, resumption, returned, unmatched, unplaced};
 use crate::remote::files;
 use crate::scheduler::NEVER;
 use crate::text::POLL_EVENTS;
@@ -74,7 +74,7 @@ async fn advance(cx: &Context) -> Result<Next> {
     let mut in_order = Vec::from_iter(page.events.iter().map(Option::as_ref));
     for LateEvent { event, before, .. } in late.iter().rev() {
         if cx.names.is_ours(&event.sender) {
-            events::adopt_returned(cx, event).await?;
+            returned::adopt(cx, event).await?;
         } else if events::is_unaccounted(cx, event) && !unmatched::awaits(cx, event) {
             // An older database lacks the trace of an event that has an entry.
             cx.mark_seen(&event.id);

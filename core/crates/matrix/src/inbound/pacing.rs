@@ -139,8 +139,10 @@ async fn release_queue(cx: &Context, sender: &str, until: u64) -> Result {
         }
 
         remove(cx, sender, &key, &waiting.event);
-        if let Some(event) = &event {
-            super::commands::finish(cx, event);
+        match &event {
+            Some(event) => super::commands::finish(cx, event),
+            // A restored homeserver may fetch it again, and the search for late events must then take it.
+            None => cx.mark_unseen(&waiting.event),
         }
     }
     pauses(cx).delete(sender);

@@ -156,6 +156,18 @@ impl Context {
         true
     }
 
+    /// Adds the event of a file that the mapping has left out. Returns false if it has one, or is redacted.
+    pub(crate) fn fill_mapping(&self, seq: u64, file: usize, event: &str) -> bool {
+        let Some(mut mapping) = self.mapping(seq).filter(|it| !it.is_redacted) else { return false };
+        let slot = if file == 0 { Some(&mut mapping.event) } else { mapping.further.get_mut(file - 1) };
+        let Some(slot) = slot.filter(|it| it.is_empty()) else { return false };
+
+        *slot = event.into();
+        self.entries().put(&ordered(seq), &mapping);
+        self.table("events").put(event, &seq);
+        true
+    }
+
     /// The entry of a reaction that has not been taken back.
     pub(crate) fn live_reaction(&self, parent: u64, reaction: u64) -> Option<u64> {
         self.table("reactions").get(&pair(parent, reaction))
@@ -193,6 +205,12 @@ impl Context {
         let now = self.unix();
         self.table(SEEN).put(event, &now);
         self.table("seen-at").put(&format!("{}/{event}", ordered(now)), &now);
+    }
+
+    pub(crate) fn mark_unseen(&self, event: &str) {
+        let Some(at) = self.table::<u64>(SEEN).get(event) else { return };
+        self.table::<u64>(SEEN).delete(event);
+        self.table::<u64>("seen-at").delete(&format!("{}/{event}", ordered(at)));
     }
 
     /// Forgets some old events, and returns whether that was all.

@@ -97,6 +97,7 @@ async fn finish_room(cx: &Context) -> Result<Next> {
     if next <= page.head && !page.messages.is_empty() {
         return Ok(Next::Continue);
     }
+    while !expiry::advance(cx, page.first).await? {}
     expiry::erase_users(cx).await?;
     origins::end_mirrored(cx).await?;
     let body = notice_body("This room is no longer bridged to Matrix.");

@@ -82,7 +82,7 @@ pub(super) async fn redact_children(cx: &Context, seq: u64) -> Result {
 }
 
 /// An erased entry does not tell which reaction it has added or taken back, so its author's are read again.
-async fn compare_reactions(cx: &Context, erased: &Entry) -> Result {
+pub(crate) async fn compare_reactions(cx: &Context, erased: &Entry) -> Result {
     let senders = [cx.names.ghost(&erased.author), Some(erased.author.clone())];
     let (mut live, mut after) = (Vec::new(), 0);
     while let Some(children) = Some(cx.children(erased.parent, after)).filter(|it| !it.is_empty()) {

@@ -44,6 +44,15 @@ pub(crate) fn set_redacting(shared: &Shared, room: &str, redacts: bool) -> Resul
     Ok(())
 }
 
+/// Has an entry handled that has got its mapping only after its expiry.
+pub(crate) fn return_to(cx: &Context, seq: u64) {
+    let counts = cx.table::<u64>("counts");
+    if counts.get(POSITION).is_some_and(|it| it > seq) {
+        counts.put(POSITION, &seq);
+    }
+    cx.wake_direction(Direction::ToMatrix);
+}
+
 /// Handles some of the entries before `first`, and returns whether that was all.
 pub(crate) async fn advance(cx: &Context, first: u64) -> Result<bool> {
     // A rebuild maps entries before the link reaches them.

@@ -143,20 +143,33 @@ async fn confirm(cx: &Context) -> Result {
         return Ok(());
     }
 
-    for (name, anchor) in anchors(cx).from("", usize::MAX) {
-        if !is_lost(cx, &name, &anchor).await? {
-            continue;
-        }
-        // The homeserver also hides events from a bot that was removed.
-        let request = Request::GetState { room: anchor.room, kind: MEMBER_EVENT, key: cx.names.bot() };
-        let member = unless_refused(cx.send_unguarded(request).await)?.unwrap_or_default();
-        if serde_json::from_str::<Value>(&member).is_ok_and(|it| it["membership"] == "join") {
-            begin_recovery(cx);
-            return cx.restart().await;
-        }
-        anchors(cx).delete(&name);
+    let ahead = ahead_in(cx.room_index());
+    for name in [&ahead, READ, REDACTED, SENT] {
+        confirm_one(cx, name).await?;
     }
     cx.link.confirmed_until.set(cx.now() + cx.timing.probe / CONFIRMATIONS_PER_PROBE);
+    Ok(())
+}
+
+/// A replaced room's anchor is confirmed only before that room is read, so that it costs the current room nothing.
+pub(crate) async fn confirm_replaced(cx: &Context, room: usize) -> Result {
+    confirm_one(cx, &ahead_in(room)).await
+}
+
+async fn confirm_one(cx: &Context, name: &str) -> Result {
+    let Some(anchor) = anchors(cx).get(name) else { return Ok(()) };
+    if !is_lost(cx, name, &anchor).await? {
+        return Ok(());
+    }
+
+    // The homeserver also hides events from a bot that was removed.
+    let request = Request::GetState { room: anchor.room, kind: MEMBER_EVENT, key: cx.names.bot() };
+    let member = unless_refused(cx.send_unguarded(request).await)?.unwrap_or_default();
+    if serde_json::from_str::<Value>(&member).is_ok_and(|it| it["membership"] == "join") {
+        begin_recovery(cx);
+        return cx.restart().await;
+    }
+    anchors(cx).delete(name);
     Ok(())
 }
 

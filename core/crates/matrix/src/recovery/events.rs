@@ -287,7 +287,7 @@ async fn match_redacted(cx: &Context, survey: &Survey, event: &Event) -> Result 
 }
 
 /// A restore of the cluster uses sequence numbers again, but not times.
-fn shows(cx: &Context, event: &Event, entry: &Entry) -> bool {
+pub(super) fn shows(cx: &Context, event: &Event, entry: &Entry) -> bool {
     let is_by_author = cx.names.ghost(&entry.author).is_some_and(|it| it == event.sender);
     matches!(entry.kind, MESSAGE | EDIT | REACTION)
         && !entry.is_withdrawal()
@@ -296,12 +296,12 @@ fn shows(cx: &Context, event: &Event, entry: &Entry) -> bool {
         && (is_by_author || entry.erased || event.sender == cx.names.bot())
 }
 
-fn reaction_in(cx: &Context, event: &Event) -> u64 {
+pub(super) fn reaction_in(cx: &Context, event: &Event) -> u64 {
     let emoji = event.content()["m.relates_to"]["key"].as_str();
     cx.names.name_of(&event.sender).zip(emoji).map_or(0, |(user, emoji)| reaction_of(&user, emoji))
 }
 
-fn mapping_without_entry(cx: &Context, event: &Event) -> Mapping {
+pub(super) fn mapping_without_entry(cx: &Context, event: &Event) -> Mapping {
     let kind = match event.relation() {
         Some(("m.annotation", _)) => REACTION,
         Some(("m.replace", _)) => EDIT,
@@ -328,7 +328,7 @@ fn author_in(content: &Value) -> Option<&str> {
 }
 
 /// `room` is an index into the link's Matrix rooms.
-fn with_event(room: usize, mapping: Mapping, event: &Event) -> Mapping {
+pub(super) fn with_event(room: usize, mapping: Mapping, event: &Event) -> Mapping {
     Mapping {
         event: event.id.clone(),
         room,
@@ -344,24 +344,6 @@ pub(super) fn restore_late_mapping(cx: &Context, seq: u64, mapping: Mapping, eve
     restore_mapping(cx, seq, with_event(cx.index_of(event), mapping, event));
 }
 
-/// Maps an event that the link had sent, and that the homeserver has shown only after a rebuild. If its entry is gone, is
-/// still to be sent or has another event, it remains a stray.
-pub(crate) async fn adopt_returned(cx: &Context, event: &Event) -> Result {
-    let mark = &event.content()[MARK];
-    let seq = number_in(&mark["seq"]);
-    if number_in(&mark["epoch"]) != cx.link.epoch || seq >= cx.record().next {
-        return Ok(());
-    }
-    let Some(entry) = cx.entry(seq).await?.filter(|it| shows(cx, event, it)) else { return Ok(()) };
-
-    let mapping = Mapping { reaction: reaction_in(cx, event), ..mapping_for(&entry) };
-    adopt(cx, seq, number_in(&mark["file"]) as usize, with_event(cx.index_of(event), mapping, event));
-    if cx.has_seen(&event.id) {
-        unmatched::repeat_erasures(cx, &entry, event).await?;
-    }
-    Ok(())
-}
-
 /// It does not count as carried again.
 fn restore_mapping(cx: &Context, seq: u64, mapping: Mapping) -> bool {
     let carried = cx.totals.borrow().carried;
@@ -373,21 +355,25 @@ fn restore_mapping(cx: &Context, seq: u64, mapping: Mapping) -> bool {
 /// Records the event of an entry's file with this index. A second event for the same file remains a stray.
 fn adopt(cx: &Context, seq: u64, file: usize, mapping: Mapping) {
     let event = mapping.event.clone();
-    let is_new = if file == 0 {
-        restore_mapping(cx, seq, mapping)
-    } else {
-        // The events of earlier files may have been refused or redacted.
-        restore_mapping(cx, seq, Mapping { event: String::new(), ..mapping });
-        for known in 0..file - 1 {
-            cx.add_further(seq, known, "");
-        }
-        cx.add_further(seq, file - 1, &event)
-    };
-
-    if is_new {
+    if restore_file(cx, seq, file, mapping) {
         cx.mark_seen(&event);
         cx.update(|it| it.recovery.last_sent = it.recovery.last_sent.max(seq));
     }
+}
+
+/// Returns whether the entry's mapping has not reached this file before.
+pub(super) fn restore_file(cx: &Context, seq: u64, file: usize, mapping: Mapping) -> bool {
+    if file == 0 {
+        return restore_mapping(cx, seq, mapping);
+    }
+
+    // The events of earlier files may have been refused or redacted.
+    let event = mapping.event.clone();
+    restore_mapping(cx, seq, Mapping { event: String::new(), ..mapping });
+    for known in 0..file - 1 {
+        cx.add_further(seq, known, "");
+    }
+    cx.add_further(seq, file - 1, &event)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ pub(crate) mod entries;
 pub(crate) mod events;
 pub(crate) mod registry;
 pub(crate) mod resumption;
+pub(crate) mod returned;
 pub(crate) mod unmatched;
 pub(crate) mod unplaced;
 

@@ -44,7 +44,7 @@ struct Place {
 }
 
 /// What has become of an entry.
-enum Fate {
+pub(super) enum Fate {
     Kept(Entry),
     Expired,
     /// A restore of the cluster has lost it.

@@ -110,6 +110,7 @@ fn check_order(end: &End<'_>, room: usize) -> Verdict {
         let seq = number(&entry["seq"]);
         if end.shows_lost_attempt(at, event)
             || end.was_retried(at, event)
+            || end.has_returned(at, event)
             || end.has_missed_search(event, entry)
         {
             continue;

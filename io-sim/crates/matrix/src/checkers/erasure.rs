@@ -90,8 +90,21 @@ pub(super) fn check_expired(end: &End<'_>) -> Verdict<u64> {
         }
     }
 
-    let name = names().ghost(DELETED_USER).and_then(|it| end.run.homeserver.names.get(&it));
-    let is_named = name.is_some_and(|it| !it.is_empty() && it != DELETED_USER);
-    require(NAME, !(is_user_deleted && is_named), || format!("a deleted user still has the name {name:?}"))?;
+    if is_user_deleted {
+        check_name(end)?;
+    }
     Ok(required)
+}
+
+fn check_name(end: &End<'_>) -> Verdict {
+    let ghost = names().ghost(DELETED_USER).expect("it is short");
+    let name = end.run.homeserver.names.get(&ghost);
+    let is_named = name.is_some_and(|it| !it.is_empty() && it != DELETED_USER);
+
+    // A rebuild knows ghosts only by their events.
+    let has_events = end.run.homeserver.rooms.events.iter().any(|it| it.sender == ghost);
+    let is_forgotten = end.run.ledger.drafts_before_rebuild > 0 && !has_events;
+
+    let verdict = require(NAME, !is_named, || format!("a deleted user still has the name {name:?}"));
+    end.excuse(verdict, || is_forgotten.then_some("matrix-ghost-forgotten"))
 }

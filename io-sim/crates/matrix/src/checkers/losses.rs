@@ -95,6 +95,15 @@ impl End<'_> {
         was_retried
     }
 
+    /// Whether a restore of the homeserver has hidden a Matrix user's event for a time, or has undone its redaction. It counts
+    /// the exception.
+    pub(super) fn has_returned(&self, at: usize, event: &Event) -> bool {
+        let was_hidden = self.run.homeserver.unfetched.contains(&event.id) || self.has_lost_redaction(event);
+        let has_returned = self.run.ledger.drafts[at].is_from_matrix && was_hidden;
+        self.run.ledger.exceptions.borrow_mut().extend(has_returned.then_some("matrix-event-returned"));
+        has_returned
+    }
+
     /// Whether a late event was waiting while failures had suspended the search for it. It counts the exception.
     pub(super) fn has_missed_search(&self, event: &Event, entry: &Value) -> bool {
         let crossed_at = (number(&entry["time"]) / 1_000_000).saturating_sub(EPOCH_MS);

@@ -35,6 +35,8 @@ pub(crate) struct Homeserver {
     pub(crate) names: BTreeMap<String, String>,
     /// The events that a restore has lost.
     pub(crate) lost: Vec<rooms::Event>,
+    /// The ids of the events that a restore has put back into a gap.
+    pub(crate) unfetched: BTreeSet<String>,
     /// The account data by page. `None` is the list of links.
     notes: BTreeMap<Option<u64>, Value>,
     users: BTreeSet<String>,
@@ -151,6 +153,9 @@ impl Homeserver {
         self.requests.clear();
         self.up_at += RESTORE_MS;
         self.lost.extend_from_slice(&self.rooms.events[older.rooms.events.len()..]);
+        let pairs = older.rooms.events.iter().zip(&self.rooms.events);
+        let unfetched = pairs.filter(|(then, now)| now.is_fetched() && !then.is_fetched());
+        self.unfetched.extend(unfetched.map(|it| it.0.id.clone()));
 
         self.rooms.put_back(older.rooms);
         self.names = older.names;

@@ -128,3 +128,41 @@ fn a_returned_event_of_a_ghost_stays_until_its_erasure_if_it_is_the_only_one() {
     ];
     check(|seed, _| Script::begin(seed, STEPS));
 }
+
+#[test]
+fn all_files_of_a_returned_message_stay() {
+    fn the_homeserver_loses_both_events(script: &mut Script, _: &mut dyn Network) -> bool {
+        let ids = Vec::from_iter(events_of_ghosts(script).take(2).map(|it| it.id.clone()));
+        for event in script.run.homeserver.rooms.events.iter_mut().filter(|it| ids.contains(&it.id)) {
+            event.is_late = true;
+            event.reads_until_fetched = u8::MAX;
+        }
+        true
+    }
+
+    /// The scenario publishes them in one message.
+    fn a_chat_user_uploads_two_files(script: &mut Script, _: &mut dyn Network) -> bool {
+        for _ in 0..2 {
+            script.run.upload(LOBBY, CHAT_USERS[0]);
+        }
+        true
+    }
+
+    fn all_are_visible(script: &mut Script, _: &mut dyn Network) -> bool {
+        events_of_ghosts(script).all(Event::is_visible)
+    }
+
+    const STEPS: &[Step] = &[
+        a_chat_user_uploads_two_files,
+        events_have_crossed::<2>,
+        a_chat_user_writes,
+        events_have_crossed::<3>,
+        the_homeserver_loses_both_events,
+        the_database_is_lost,
+        time_passes,
+        the_gap_can_be_filled,
+        time_passes,
+        all_are_visible,
+    ];
+    check(|seed, _| Script::begin(seed, STEPS));
+}
