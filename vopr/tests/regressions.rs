@@ -192,6 +192,7 @@ fn matrix_seeds_that_once_failed_pass() {
         (180_048_743_880, "a restore loses the redaction of a message that has not crossed"),
         (180_048_744_096, "a restore puts a message that waits for slow mode back into a gap"),
         (180_048_746_537, "an older database lacks a ghost that has a name and no event"),
+        (180_048_747_593, "a restore loses a moderator's redaction of a message's second file"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }

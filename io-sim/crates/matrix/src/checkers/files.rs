@@ -31,7 +31,9 @@ pub(super) fn check(end: &End<'_>) -> Verdict<[u64; 2]> {
             end.excuse(verdict, || end.loss(at))?;
             if most > 0 && copies.visible_events() > 0 && !ledger.reports.iter().any(is_skipped) {
                 counts[0] += 1;
-                let has_crossed = events.iter().any(|it| it.redacted_by != Some(names().bot()));
+                let has_crossed = events.iter().any(|it| {
+                    it.redacted_by != Some(names().bot()) || end.has_refused_lost_redaction(draft.room, it)
+                });
                 let verdict = require(NAME, has_crossed, || format!("{file} of {now} is lost"));
                 let is_lost = end.run.homeserver.lost.iter().any(|it| it.content["filename"] == file["name"]);
                 end.excuse(verdict, || end.loss(at).or(is_lost.then_some("matrix-event-lost")))?;
