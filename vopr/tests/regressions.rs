@@ -193,6 +193,7 @@ fn matrix_seeds_that_once_failed_pass() {
         (180_048_744_096, "a restore puts a message that waits for slow mode back into a gap"),
         (180_048_746_537, "an older database lacks a ghost that has a name and no event"),
         (180_048_747_593, "a restore loses a moderator's redaction of a message's second file"),
+        (180_048_756_025, "a reply crosses without its expired parent just before a crash"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }

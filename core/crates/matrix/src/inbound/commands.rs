@@ -112,8 +112,8 @@ pub(super) async fn execute(cx: &Context, event: &Event, command: Command<'_>) -
     }
     let (time, from) = earlier.as_ref().map_or((cx.unix(), cx.link.head.get() + 1), |it| (it.time, it.from));
     intents(cx).put(&key_of(event), &Intent { time, from, mapping: mapping.clone(), refusal: None });
-    let key = Key { time, tag: cx.tag.get(), event: Key::event_of(&event.id), part }.text();
-    members["key"] = key.clone().into();
+    let key = Key { time, tag: cx.tag.get(), event: Key::event_of(&event.id), part };
+    members["key"] = key.text().into();
     let failure = match cx.command::<Commit>(Some(&event.sender), method, members).await {
         Ok(commit) if !commit.duplicate => return Ok(done(cx, event, mapping, commit.seq, commit.chain)),
         Ok(_) => None,
@@ -123,7 +123,7 @@ pub(super) async fn execute(cx: &Context, event: &Event, command: Command<'_>) -
     // Neither a duplicate nor a refusal tells whether an earlier attempt was committed.
     if mapping.is_some()
         && earlier.is_some()
-        && let Some(entry) = search(cx, &key, from).await?
+        && let Some(entry) = search(cx, key, from).await?
     {
         return Ok(done(cx, event, mapping, entry.seq, entry.chain));
     }
@@ -168,7 +168,10 @@ fn done(cx: &Context, event: &Event, mapping: Option<Mapping>, seq: u64, chain: 
     Outcome::Done
 }
 
-async fn search(cx: &Context, key: &str, mut from: u64) -> Result<Option<Entry>> {
+/// It takes any part of the key, because 0.1.2 gives another one to a reply that it publishes without its parent.
+async fn search(cx: &Context, key: Key, mut from: u64) -> Result<Option<Entry>> {
+    let has_key =
+        |entry: &Entry| Key::parse(&entry.key).is_some_and(|it| Key { part: key.part, ..it } == key);
     loop {
         let page = match cx.entries_from(from).await {
             Err(failure) if failure.kind() == Some(ErrorCode::PositionGone) => {
@@ -179,7 +182,7 @@ async fn search(cx: &Context, key: &str, mut from: u64) -> Result<Option<Entry>>
             page => page?,
         };
         let Some(last) = page.messages.last().map(|it| it.seq) else { return Ok(None) };
-        match page.messages.into_iter().find(|it| it.key == key) {
+        match page.messages.into_iter().find(has_key) {
             None if last < page.head => from = last + 1,
             found => return Ok(found),
         }

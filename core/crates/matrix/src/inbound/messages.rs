@@ -68,19 +68,20 @@ pub(super) async fn message(cx: &Context, event: &Event) -> Result {
         members["body"] = text::with_files(event.content(), json!([file]), cx.logged_in().await.body_max);
     }
     let parent = parent_of(cx, event, thread);
-    let mut publish = |parent: u64, part| {
+    // Both forms have one key, because a retry may choose the other.
+    let mut publish = |parent: u64| {
         members["parent"] = parent.into();
         let mapping = Mapping { thread: thread.map(String::from), ..mapping(cx, event, MESSAGE, parent) };
-        Command { method: "publish", members: members.clone(), part, mapping: Some(mapping) }
+        Command { method: "publish", members: members.clone(), part: 0, mapping: Some(mapping) }
     };
-    let result = write(cx, event, event.content(), publish(parent, 0)).await;
+    let result = write(cx, event, event.content(), publish(parent)).await;
     if result.as_ref().is_err_and(|it| it.is_lack_of_capacity()) {
         cx.link.waiting_file.replace(file.map(|it| (event.id.clone(), it)));
     }
     let mut outcome = result?;
     if matches!(&outcome, Outcome::Refused(it) if matches!(it.kind(), Some(ErrorCode::ParentUnknown | ErrorCode::PositionGone)))
     {
-        outcome = write(cx, event, event.content(), publish(0, 1)).await?;
+        outcome = write(cx, event, event.content(), publish(0)).await?;
     }
     let Outcome::Refused(failure) = outcome else { return Ok(()) };
     if failure.kind() == Some(ErrorCode::SlowMode) && pacing::postpone(cx, event, &failure).await? {
