@@ -312,11 +312,13 @@ impl Pages {
         self.tables[table].slot_mut(slot)
     }
 
-    /// The slots that may be nonzero, in ascending order. All others are in untouched pages.
+    /// The slots that may be nonzero, in ascending order. All others are in untouched pages. A table that only a later
+    /// release adds has none.
     pub fn used_slots(&self, table: usize) -> impl Iterator<Item = u32> {
-        let used = (0..).zip(&self.states[table]).filter(|(_, state)| state.is(PageFlag::Used));
-        let table = &self.tables[table];
-        used.flat_map(|(page, _)| table.slots_of(page)).take_while(|slot| *slot < table.shape.slots)
+        self.tables.get(table).zip(self.states.get(table)).into_iter().flat_map(|(table, states)| {
+            let used = (0..).zip(states).filter(|(_, state)| state.is(PageFlag::Used));
+            used.flat_map(|(page, _)| table.slots_of(page)).take_while(|slot| *slot < table.shape.slots)
+        })
     }
 
     /// Marks a clean page dirty before a change, and copies it first if it is captured.
