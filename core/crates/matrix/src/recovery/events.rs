@@ -234,8 +234,12 @@ async fn match_sent(cx: &Context, survey: &Survey, event: &Event, entries: &mut 
     }
 
     let mapping = match entries.iter().find(|it| it.seq == seq) {
-        Some(_) if is_passed => return Ok(()),
+        Some(entry) if is_passed && (entry.erased || !shows(cx, event, entry)) => return Ok(()),
         Some(entry) if shows(cx, event, entry) => {
+            // An ending link has not moved back after a fork.
+            if is_passed {
+                drop_lost_mapping(cx, seq, event);
+            }
             Mapping { reaction: reaction_in(cx, event), ..mapping_for(entry) }
         }
         None if !sending::has_mark(cx, event) => return Ok(()),

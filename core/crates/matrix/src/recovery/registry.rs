@@ -66,8 +66,13 @@ impl Listing {
         }
     }
 
-    fn into_record(self) -> Record {
+    /// The replaced rooms are read for leftovers until `until`, in Unix milliseconds.
+    fn into_record(self, until: u64) -> Record {
+        let replaced = self.matrix_rooms.split_last().map_or(&[][..], |it| it.1).iter();
+        let replaced = replaced.map(|id| ReplacedRoom { id: id.clone(), token: None, until }).collect();
+
         Record {
+            replaced,
             room: self.room,
             epoch: self.epoch,
             is_private: self.is_private,
@@ -336,7 +341,7 @@ fn merge(port: &Port, list: &List) -> Result {
     // A link that is only dropping its rows has ended too.
     known.retain(|id, it| is_behind || !has_listed_its_end(&it.record(), list.links.get(id)));
     for (id, listing) in list.links.iter().filter(|it| !known.contains_key(it.0)) {
-        let mut record = listing.clone().into_record();
+        let mut record = listing.clone().into_record(port.unix() + port.timing.hold);
         if *id <= made {
             // The link has ended, and a restored homeserver may have undone that.
             let is_reused = known.values().any(|it| record.matrix_rooms.contains(&it.matrix_room()));

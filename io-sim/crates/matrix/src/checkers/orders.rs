@@ -68,8 +68,8 @@ fn order_for(end: &End<'_>, event: &Event) -> Option<&'static str> {
 fn follows_removed_message(end: &End<'_>, room: usize, event: &Event) -> bool {
     let is_created = !(room == LOBBY && end.run.adopts);
     let target = event.relation("m.replace").or(event.relation("m.annotation").filter(|_| is_created));
-    let message = target.and_then(|id| end.run.homeserver.rooms.find(id));
-    message.is_some_and(|it| it.redacted_by.is_some())
+    let mut events = end.run.homeserver.rooms.events.iter().chain(&end.run.homeserver.lost);
+    events.any(|it| target == Some(&it.id) && it.redacted_by.is_some())
 }
 
 pub(super) fn is_of_deleted_user(event: &Event) -> bool {
