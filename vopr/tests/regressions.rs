@@ -132,6 +132,13 @@ const MIXED_SEEDS: &[(&str, u64, &str)] = &[
         180_048_736_151,
         "a paused primary commits after the files of its cancelled shard are deleted",
     ),
+    (
+        "model+devices+recovery",
+        180_048_760_144,
+        "a supplier gets its own text back from its backup just after an ask",
+    ),
+    ("model+devices+recovery", 180_048_760_203, "an old file ends before its new shard has all tables"),
+    ("model+bridge+restore", 180_048_762_025, "a database from before a fork is unlinked before its rebuild"),
 ];
 
 #[test]
@@ -194,6 +201,8 @@ fn matrix_seeds_that_once_failed_pass() {
         (180_048_746_537, "an older database lacks a ghost that has a name and no event"),
         (180_048_747_593, "a restore loses a moderator's redaction of a message's second file"),
         (180_048_756_025, "a reply crosses without its expired parent just before a crash"),
+        (180_048_758_111, "a lost database finds two copies of a message in replaced rooms"),
+        (180_048_758_315, "a restore loses a redacted message, and keeps its early edit"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }

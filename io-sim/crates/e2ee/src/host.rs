@@ -29,6 +29,8 @@ pub(crate) struct Store {
     pub(crate) texts: BTreeMap<u64, Text>,
     /// The first source of each text that it has ever had, by the entry's time.
     pub(crate) sources: BTreeMap<String, Source>,
+    /// The times of the texts that it has got as copies, even if it had them before.
+    pub(crate) copied: BTreeSet<String>,
 }
 
 impl Store {
@@ -45,6 +47,9 @@ impl Store {
             } else {
                 Source::Decrypted
             };
+            if source == Source::Copied && self.texts.get(seq).is_none_or(|it| it.body.is_none()) {
+                self.copied.insert(time.clone());
+            }
             self.sources.entry(time.clone()).or_insert(source);
         }
     }

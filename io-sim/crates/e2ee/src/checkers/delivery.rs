@@ -93,6 +93,14 @@ impl<C: Crypto> Audit<'_, C> {
         was_member(self.seen, user, message.point.seq).unwrap_or(message.number >= self.members[user])
     }
 
+    /// Retention can take a text from the devices that knew it first, and a fork can bring its entry back.
+    fn has_only_copies(&self, user: &str, message: &Kept<'_>) -> bool {
+        let suppliers = self.hosts.iter().filter(|it| message.can_supply(it, user));
+        let stores = Vec::from_iter(suppliers.map(|it| &it.store));
+        let had_original = stores.iter().any(|it| it.sources.get(message.time) != Some(&Source::Copied));
+        stores.is_empty() || (had_original && stores.iter().all(|it| it.copied.contains(message.time)))
+    }
+
     fn supplier(&self, user: &str, message: &Kept<'_>) -> Option<&Host<C>> {
         self.hosts.iter().find(|it| message.can_supply(it, user) || message.can_supply_copy(it, user))
     }
@@ -155,7 +163,7 @@ impl Ledger {
             let hosts = audit.hosts.iter().enumerate();
             for (host, Host { user, .. }) in hosts.filter(|(_, it)| it.is_live() && !message.is_held_by(it)) {
                 if audit.supplier(user, &message).is_some() && audit.is_entitled(user, &message) {
-                    let needs_copy = !audit.hosts.iter().any(|it| message.can_supply(it, user));
+                    let needs_copy = audit.has_only_copies(user, &message);
                     owed.push(Owed { host, seq: message.point.seq, needs_copy });
                 }
             }
