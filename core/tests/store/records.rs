@@ -179,3 +179,12 @@ fn a_page_block_holds_only_valid_distinct_complete_pages() {
     assert_eq!((listed(0, 0), listed(3, 3), listed(2, 3)), (Ok(0), Ok(3), Ok(2)));
     assert!(listed(4, 3).is_err() && listed(u32::MAX, 3).is_err());
 }
+
+#[test]
+fn a_table_that_a_shard_lacks_has_no_used_slots() {
+    let mut pages = Pages::new(400, &[TableShape { slot_bytes: 200, slots: 4 }]);
+    pages.slot_mut(0, 3).fill(1);
+
+    assert_eq!(Vec::from_iter(pages.used_slots(0)), [2, 3]);
+    assert_eq!(pages.used_slots(1).count(), 0);
+}
