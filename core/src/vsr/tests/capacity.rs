@@ -111,8 +111,9 @@ fn the_pool_has_a_buffer_for_every_holder() {
     (config.layout.block_sectors, config.layout.slot_sectors) = (1, 4);
     let loads = replica(0).loads();
     let limit = |what| loads.iter().find(|load| load.what == what).unwrap().limit;
-    let queues = ["requests that wait", "slots being read", "frames that the feed remembers"];
-    let (entries, spare, frames) = (6 * 4, 17, 5);
+    let queues =
+        ["requests that wait", "slots being read", "frames that the feed remembers", "early prepares"];
+    let (entries, spare, frames) = (5 * 4, 17, 5);
     let reads = limit("queries that wait for blocks") + limit("reads that wait");
     let long_reads = crate::vsr::edges::reads::LONG_QUERIES_MAX;
     let large = queues.map(limit).iter().sum::<usize>() + long_reads + entries + spare + frames;
