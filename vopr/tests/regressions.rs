@@ -113,6 +113,7 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_048_304_775, "a session from before a fork writes first, in a view that the lost history had"),
     (180_048_306_150, "a restore of eight shards comes near the end of a long run"),
     (180_048_306_595, "both histories create different rooms of one name at the same op"),
+    (180_048_780_505, "a global room is placed on a new shard that still runs release 3"),
 ];
 
 #[test]

@@ -81,6 +81,8 @@ impl Relays {
             let Room { name, creator: Some(region), start, .. } = self.rooms[at] else { continue };
             if self.has_room(region, name) {
                 self.rooms[at].creator = None;
+            } else if matches!(start, Start::AlsoIn(_)) && !self.are_regions_ready() {
+                // The room has been placed on a new shard, which still runs release 3.
             } else if self.client((region, USERS[0])).calls.values().all(|it| it.method != "room_create") {
                 let regions = (0..REGIONS.len()).filter(|it| *it == region || start != Start::Without(*it));
                 let mut request = json!({
