@@ -113,7 +113,9 @@ fn the_pool_has_a_buffer_for_every_holder() {
     let limit = |what| loads.iter().find(|load| load.what == what).unwrap().limit;
     let queues =
         ["requests that wait", "slots being read", "frames that the feed remembers", "early prepares"];
-    let (entries, spare, frames) = (5 * 4, 17, 5);
+    let entries = 5 * usize::from(config.pipeline);
+    let spare = 17;
+    let frames = 5;
     let reads = limit("queries that wait for blocks") + limit("reads that wait");
     let long_reads = crate::vsr::edges::reads::LONG_QUERIES_MAX;
     let large = queues.map(limit).iter().sum::<usize>() + long_reads + entries + spare + frames;

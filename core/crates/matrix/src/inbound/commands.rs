@@ -168,7 +168,8 @@ fn done(cx: &Context, event: &Event, mapping: Option<Mapping>, seq: u64, chain: 
     Outcome::Done
 }
 
-/// It takes any part of the key, because 0.1.2 gives another one to a reply that it publishes without its parent.
+/// Finds the entry with this key. It ignores the key's `part`, because 0.1.2 uses another `part` for a reply that it
+/// publishes without its parent.
 async fn search(cx: &Context, key: Key, mut from: u64) -> Result<Option<Entry>> {
     let has_key =
         |entry: &Entry| Key::parse(&entry.key).is_some_and(|it| Key { part: key.part, ..it } == key);

@@ -68,7 +68,7 @@ pub(super) async fn message(cx: &Context, event: &Event) -> Result {
         members["body"] = text::with_files(event.content(), json!([file]), cx.logged_in().await.body_max);
     }
     let parent = parent_of(cx, event, thread);
-    // Both forms have one key, because a retry may choose the other.
+    // A reply has the same key with and without its parent, because a retry may find that the parent has expired.
     let mut publish = |parent: u64| {
         members["parent"] = parent.into();
         let mapping = Mapping { thread: thread.map(String::from), ..mapping(cx, event, MESSAGE, parent) };

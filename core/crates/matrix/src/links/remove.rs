@@ -58,7 +58,7 @@ pub(crate) async fn step(cx: &Context) -> Result<Next> {
         }
         Some(Ending::Deleted) => {
             unless_refused(sending::resolve(cx).await)?;
-            // If it arrives later, it must count as a stray: the mappings are redacted only once.
+            // If the event in flight arrives later, it must count as a stray: the mappings are redacted only once.
             cx.update(|it| it.sending = None);
             announce(cx, "has been deleted").await?;
             Ending::Redacting

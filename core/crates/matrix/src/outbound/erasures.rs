@@ -81,7 +81,8 @@ pub(super) async fn redact_children(cx: &Context, seq: u64) -> Result {
     redact_uncarried(cx, seq).await
 }
 
-/// An erased entry does not tell which reaction it has added or taken back, so its author's are read again.
+/// Redacts the reactions of an entry's author that its message no longer has. They are read again, because an erased
+/// entry does not tell which reaction it has added or taken back.
 pub(crate) async fn compare_reactions(cx: &Context, erased: &Entry) -> Result {
     let senders = [cx.names.ghost(&erased.author), Some(erased.author.clone())];
     let (mut live, mut after) = (Vec::new(), 0);

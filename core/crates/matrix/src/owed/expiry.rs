@@ -44,7 +44,7 @@ pub(crate) fn set_redacting(shared: &Shared, room: &str, redacts: bool) -> Resul
     Ok(())
 }
 
-/// Has an entry handled that has got its mapping only after its expiry.
+/// Moves the position back to an entry that has got its mapping after its expiry, so that [`advance`] handles it.
 pub(crate) fn return_to(cx: &Context, seq: u64) {
     let counts = cx.table::<u64>("counts");
     if counts.get(POSITION).is_some_and(|it| it > seq) {

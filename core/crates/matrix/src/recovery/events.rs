@@ -236,7 +236,7 @@ async fn match_sent(cx: &Context, survey: &Survey, event: &Event, entries: &mut 
     let mapping = match entries.iter().find(|it| it.seq == seq) {
         Some(entry) if is_passed && (entry.erased || !shows(cx, event, entry)) => return Ok(()),
         Some(entry) if shows(cx, event, entry) => {
-            // An ending link has not moved back after a fork.
+            // An ending link keeps its position after a fork, so it may still have a mapping of the lost history.
             if is_passed {
                 drop_lost_mapping(cx, seq, event);
             }
@@ -365,7 +365,8 @@ fn adopt(cx: &Context, seq: u64, file: usize, mapping: Mapping) {
     }
 }
 
-/// Returns whether the entry's mapping has not reached this file before.
+/// Adds the event of the file with this index to an entry's mapping. Returns false if the mapping already has a place
+/// for that file, even an empty one.
 pub(super) fn restore_file(cx: &Context, seq: u64, file: usize, mapping: Mapping) -> bool {
     if file == 0 {
         return restore_mapping(cx, seq, mapping);

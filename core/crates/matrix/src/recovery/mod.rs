@@ -73,7 +73,8 @@ pub(crate) struct Survey {
     is_reported: bool,
 }
 
-/// The last event that has an entry and is no redaction. Such events are handled in order, so the earlier events have been handled too.
+/// The last event that has an entry and is not a redaction. Those events are handled in order, so the earlier events have
+/// been handled too.
 #[derive(Clone, Debug)]
 struct Horizon {
     event: String,

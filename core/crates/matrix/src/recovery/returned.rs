@@ -22,7 +22,8 @@ pub(crate) fn is_returned(cx: &Context, event: &Event) -> bool {
     cx.names.is_ours(&event.sender) && sending::has_mark(cx, event) && !cx.has_seen(&event.id)
 }
 
-/// Marks the event as seen, unless it is a stray. That comes last, so that a failure repeats the rest.
+/// Maps the event if it is its entry's only one, and marks it as seen unless it is a stray. The mark comes last, so that
+/// the search finds the event again after a failure.
 pub(crate) async fn adopt(cx: &Context, event: &Event) -> Result {
     let seq = number_in(&event.content()[MARK]["seq"]);
     let stays = match fate_of(cx, event, seq).await? {
