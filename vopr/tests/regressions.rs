@@ -114,6 +114,7 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_048_306_150, "a restore of eight shards comes near the end of a long run"),
     (180_048_306_595, "both histories create different rooms of one name at the same op"),
     (180_048_780_505, "a global room is placed on a new shard that still runs release 3"),
+    (180_048_781_915, "the comparison after a split overtakes a running deletion"),
 ];
 
 #[test]

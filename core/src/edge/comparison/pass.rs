@@ -201,7 +201,7 @@ impl Pass {
             }
             Listing::Deletions => {
                 self.list_next(shard, next, listing);
-                self.search_for(&Vec::from_iter(rows.iter().map(UserRow::as_deleted)));
+                self.search_for(&rows);
             }
             Listing::BlocksOf(deleted) => {
                 self.list_next(shard, next.filter(|key| key.starts_with(&deleted.person)), listing);
@@ -226,15 +226,19 @@ impl Pass {
     }
 
     /// A user's blocks end before their memberships, through which the blocker's name is found.
-    fn search_for(&mut self, deleted: &[Deleted]) {
-        let is_searched = |shard: &&ShardId| self.record.has_repeats > 0 || self.forked.contains(shard);
-        for &shard in self.shards.iter().filter(is_searched) {
-            self.tasks.push(Task::Remains { shard, deleted: deleted.into(), place: Vec::new() });
-            for user in deleted {
+    fn search_for(&mut self, deletions: &[UserRow]) {
+        let is_searched = |shard: &ShardId| self.record.has_repeats > 0 || self.forked.contains(shard);
+        for (index, &shard) in (0..).zip(&self.shards).filter(|(_, shard)| is_searched(shard)) {
+            // A deletion that has yet to reach the shard does more than a repair: it appoints owners and lists rooms.
+            let reached = deletions.iter().filter(|it| it.running_at.is_none_or(|at| at >= index));
+            let deleted = reached.map(UserRow::as_deleted).collect();
+            self.tasks.push(Task::Remains { shard, deleted, place: Vec::new() });
+
+            for user in deletions.iter().map(UserRow::as_deleted) {
                 self.tasks.push(Task::List {
                     shard,
                     from: user.person.into(),
-                    listing: Listing::BlocksOf(*user),
+                    listing: Listing::BlocksOf(user),
                 });
             }
         }
@@ -298,6 +302,16 @@ mod tests {
             _ => None,
         };
         pass.tasks.iter().filter_map(of_eve).collect()
+    }
+
+    #[test]
+    fn a_shard_is_not_searched_ahead_of_a_running_deletion() {
+        let searches_copy = |running_at| {
+            let mut pass = Pass { forked: vec![COPY], ..Pass::new(TenantId(1), vec![HOME, COPY]) };
+            pass.search_for(&[UserRow { running_at, ..UserRow::default() }]);
+            pass.tasks.iter().any(|it| matches!(it, Task::Remains { deleted, .. } if !deleted.is_empty()))
+        };
+        assert_eq!([Some(0), Some(1), None].map(searches_copy), [false, true, true]);
     }
 
     #[test]

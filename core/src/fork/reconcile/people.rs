@@ -105,7 +105,7 @@ impl Planner<'_> {
             name: change.user.clone(),
             time: change.time,
             flag: true,
-            keeps_settings: false,
+            ..UserRow::default()
         };
         if self.row(home, tenant, UserTable::Deletions, &row.person)?.is_some_and(|it| it.time > row.time) {
             return Ok(Verdict::LeftOut("the blocker has been deleted since"));

@@ -174,6 +174,8 @@ pub(crate) struct UserRow {
     pub(crate) flag: bool,
     /// It is the row of a deletion that spares the settings of shared rooms.
     pub(crate) keeps_settings: bool,
+    /// The index of the tenant's shard that a running deletion has reached.
+    pub(crate) running_at: Option<u16>,
 }
 
 impl UserRow {
@@ -203,7 +205,8 @@ impl UserRow {
         out.put(&self.person)?;
         out.put_short(self.name.as_bytes())?;
         out.put_u64(self.time)?;
-        out.put(&[self.flag.into(), self.keeps_settings.into()])
+        out.put(&[self.flag.into(), self.keeps_settings.into()])?;
+        out.put_u16(self.running_at.map_or(0, |index| index + 1))
     }
 
     pub(crate) fn decode_all(mut items: Reader<'_>) -> Result<Vec<Self>, Malformed> {
@@ -215,6 +218,7 @@ impl UserRow {
                 time: items.u64()?,
                 flag: flag(&mut items)?,
                 keeps_settings: flag(&mut items)?,
+                running_at: items.u16()?.checked_sub(1),
             });
         }
         Ok(rows)

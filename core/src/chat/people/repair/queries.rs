@@ -187,6 +187,7 @@ impl Chat {
                         time: deletion.id.get(),
                         flag: deletion.mode.erases(),
                         keeps_settings: deletion.mode.keeps_settings(),
+                        running_at: (!deletion.is_done()).then_some(deletion.place.shard.get()),
                         ..row
                     }
                 }
