@@ -22,8 +22,8 @@ pub(crate) struct Obstacles {
     pub(crate) had_slow_mode: bool,
     /// Only scripts delete one.
     pub(crate) deleted_matrix_user: Option<&'static str>,
-    /// The private room's link has been told to redact what expires.
-    pub(crate) redacts_expired: bool,
+    /// The room whose link has been told to redact what expires.
+    pub(crate) redacts_expired: Option<usize>,
     pub(crate) deletes_user: bool,
     /// The number of forks when the cluster showed the user as deleted.
     pub(crate) deleted_after: Option<usize>,
@@ -56,7 +56,7 @@ impl Scenario {
             2..4 => self.set_power(BOT_LEVEL, Some(100)),
             4..6 => self.set_power(0, None),
             6 => self.set_slow_mode(true),
-            7 if self.ledger.has_retention => return self.redact_expired(),
+            7 if self.ledger.has_retention => return self.redact_expired(TEAM),
             _ => return,
         }
         self.ledger.obstacles.ends_at = Some(now + self.ledger.below(2_000));
@@ -93,11 +93,11 @@ impl Scenario {
         self.backend.write(self.ledger.now, None, "room_update", update);
     }
 
-    fn redact_expired(&mut self) {
-        if self.host.bridge.as_mut().is_some_and(|it| it.redact_expired(ROOMS[TEAM], true).is_ok()) {
+    pub(crate) fn redact_expired(&mut self, room: usize) {
+        if self.host.bridge.as_mut().is_some_and(|it| it.redact_expired(ROOMS[room], true).is_ok()) {
             self.host.commit();
             self.homeserver.forget_limits();
-            self.ledger.obstacles.redacts_expired = true;
+            self.ledger.obstacles.redacts_expired = Some(room);
         }
     }
 

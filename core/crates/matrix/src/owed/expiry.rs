@@ -21,6 +21,8 @@ use crate::store::{Table, ordered};
 
 /// In `counts`, the first entry that has not been handled as expired.
 const POSITION: &str = "expired";
+/// In `counts`, where the next call of [`advance`] begins at the latest. A running call would overwrite the position itself.
+const RETURN: &str = "expired-again";
 /// The users whose expired messages are to be redacted.
 const ERASED_USERS: &str = "erased-users";
 
@@ -47,9 +49,7 @@ pub(crate) fn set_redacting(shared: &Shared, room: &str, redacts: bool) -> Resul
 /// Moves the position back to an entry that has got its mapping after its expiry, so that [`advance`] handles it.
 pub(crate) fn return_to(cx: &Context, seq: u64) {
     let counts = cx.table::<u64>("counts");
-    if counts.get(POSITION).is_some_and(|it| it > seq) {
-        counts.put(POSITION, &seq);
-    }
+    counts.put(RETURN, &counts.get(RETURN).map_or(seq, |it| it.min(seq)));
     cx.wake_direction(Direction::ToMatrix);
 }
 
@@ -58,7 +58,12 @@ pub(crate) async fn advance(cx: &Context, first: u64) -> Result<bool> {
     // A rebuild maps entries before the link reaches them.
     let end = first.min(cx.record().next.max(cx.record().recovery.last_sent + 1));
     let counts = cx.table::<u64>("counts");
-    let position = counts.get(POSITION).unwrap_or(1);
+    let mut position = counts.get(POSITION).unwrap_or(1);
+    if let Some(seq) = counts.get(RETURN) {
+        position = position.min(seq);
+        counts.put(POSITION, &position);
+        counts.delete(RETURN);
+    }
     if position == end {
         return Ok(true);
     }
@@ -87,7 +92,7 @@ pub(crate) async fn advance(cx: &Context, first: u64) -> Result<bool> {
         // After a restore of the cluster, this moves it back.
         counts.put(POSITION, &end);
     }
-    Ok(is_done)
+    Ok(is_done && counts.get(RETURN).is_none())
 }
 
 /// Redacts an expired entry with its edits and reactions, except those of an existing Matrix room's own users.

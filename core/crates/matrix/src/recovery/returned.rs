@@ -43,7 +43,7 @@ async fn fate_of(cx: &Context, event: &Event, seq: u64) -> Result<Fate> {
     let entry = match cx.history(None, json!({"from": seq, "limit": 1})).await {
         Err(failure) if failure.kind() == Some(ErrorCode::PositionGone) => {
             // A restore of the cluster uses sequence numbers again, but not times.
-            let is_replaced = cx.mapping(seq).is_some_and(|it| it.time != Some(event.time()));
+            let is_replaced = cx.mapping(seq).and_then(|it| it.time).is_some_and(|it| it != event.time());
             return Ok(if is_replaced { Fate::Lost } else { Fate::Expired });
         }
         Err(failure) if failure.kind() == Some(ErrorCode::PositionAhead) => None,

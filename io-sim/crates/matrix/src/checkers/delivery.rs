@@ -53,8 +53,7 @@ fn has_arrived(end: &End<'_>, at: usize) -> Option<bool> {
     let was_erased = writes().any(|it| it.is_erasure && Some(it.target) == end.seq_of(at));
     let obstacles = &end.run.ledger.obstacles;
     let is_deleted = obstacles.deletes_user && draft.author == DELETED_USER;
-    if obstacles.redacts_expired
-        && draft.room == TEAM
+    if obstacles.redacts_expired == Some(draft.room)
         && copies.live_entries() == 0
         && copies.visible_events() < copies.events.len()
     {

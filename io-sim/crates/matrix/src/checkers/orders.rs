@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{End, Verdict, require};
 use crate::homeserver::rooms::{EPOCH_MS, Event, MESSAGE, REACTION};
 use crate::host::names;
-use crate::ledger::{LOBBY, TEAM};
+use crate::ledger::LOBBY;
 use crate::obstacles::DELETED_USER;
 use crate::scenario::LinkState;
 
@@ -40,7 +40,7 @@ fn order_for(end: &End<'_>, event: &Event) -> Option<&'static str> {
     let mut entries = own.iter().chain(&parents).copied();
 
     let is_copy = is_of_bridge(&event.sender);
-    let redacts_expired = room == TEAM && run.ledger.obstacles.redacts_expired;
+    let redacts_expired = run.ledger.obstacles.redacts_expired == Some(room);
     let mut all_events = run.homeserver.rooms.events.iter().chain(&run.homeserver.lost);
     let concerns_deleted_user =
         is_of_deleted_user(event) || all_events.any(|it| target == Some(&it.id) && is_of_deleted_user(it));

@@ -3,6 +3,7 @@
 use io_sim::application::{Network, OlderStore, number};
 use serde_json::json;
 
+use super::expired::earlier_entries_expire;
 use super::gaps::the_gap_can_be_filled;
 use super::{
     SENDER, Script, Step, check, last_message_has_crossed, sender_joins_and_writes, the_database_is_lost,
@@ -77,11 +78,12 @@ fn events_have_crossed<const COUNT: usize>(script: &mut Script, _: &mut dyn Netw
     events_of_ghosts(script).count() == COUNT
 }
 
-fn the_homeserver_loses_the_first_event(script: &mut Script, _: &mut dyn Network) -> bool {
-    let id = first_event(script).id.clone();
-    let event = script.run.homeserver.rooms.events.iter_mut().find(|it| it.id == id).expect("it was found");
-    event.is_late = true;
-    event.reads_until_fetched = u8::MAX;
+fn the_homeserver_loses_the_first<const COUNT: usize>(script: &mut Script, _: &mut dyn Network) -> bool {
+    let ids = Vec::from_iter(events_of_ghosts(script).take(COUNT).map(|it| it.id.clone()));
+    for event in script.run.homeserver.rooms.events.iter_mut().filter(|it| ids.contains(&it.id)) {
+        event.is_late = true;
+        event.reads_until_fetched = u8::MAX;
+    }
     true
 }
 
@@ -94,7 +96,7 @@ fn a_returned_event_of_a_ghost_is_redacted_if_a_rebuild_has_sent_its_entry_again
     const STEPS: &[Step] = &[
         a_chat_user_writes,
         events_have_crossed::<1>,
-        the_homeserver_loses_the_first_event,
+        the_homeserver_loses_the_first::<1>,
         the_database_is_lost,
         events_have_crossed::<2>,
         time_passes,
@@ -117,7 +119,7 @@ fn a_returned_event_of_a_ghost_stays_until_its_erasure_if_it_is_the_only_one() {
         events_have_crossed::<1>,
         a_chat_user_writes,
         events_have_crossed::<2>,
-        the_homeserver_loses_the_first_event,
+        the_homeserver_loses_the_first::<1>,
         the_database_is_lost,
         time_passes,
         the_gap_can_be_filled,
@@ -131,15 +133,6 @@ fn a_returned_event_of_a_ghost_stays_until_its_erasure_if_it_is_the_only_one() {
 
 #[test]
 fn all_files_of_a_returned_message_stay() {
-    fn the_homeserver_loses_both_events(script: &mut Script, _: &mut dyn Network) -> bool {
-        let ids = Vec::from_iter(events_of_ghosts(script).take(2).map(|it| it.id.clone()));
-        for event in script.run.homeserver.rooms.events.iter_mut().filter(|it| ids.contains(&it.id)) {
-            event.is_late = true;
-            event.reads_until_fetched = u8::MAX;
-        }
-        true
-    }
-
     /// The scenario publishes them in one message.
     fn a_chat_user_uploads_two_files(script: &mut Script, _: &mut dyn Network) -> bool {
         for _ in 0..2 {
@@ -157,7 +150,7 @@ fn all_files_of_a_returned_message_stay() {
         events_have_crossed::<2>,
         a_chat_user_writes,
         events_have_crossed::<3>,
-        the_homeserver_loses_both_events,
+        the_homeserver_loses_the_first::<2>,
         the_database_is_lost,
         time_passes,
         the_gap_can_be_filled,
@@ -165,4 +158,33 @@ fn all_files_of_a_returned_message_stay() {
         all_are_visible,
     ];
     check(|seed, _| Script::begin(seed, STEPS));
+}
+
+#[test]
+fn all_returned_events_of_expired_entries_are_redacted_if_the_link_redacts_those() {
+    fn the_link_redacts_what_expires(script: &mut Script, _: &mut dyn Network) -> bool {
+        script.run.redact_expired(LOBBY);
+        true
+    }
+
+    fn they_are_redacted(script: &mut Script, _: &mut dyn Network) -> bool {
+        !events_of_ghosts(script).take(3).any(Event::is_visible)
+    }
+
+    const STEPS: &[Step] = &[
+        a_chat_user_writes,
+        a_chat_user_writes,
+        a_chat_user_writes,
+        events_have_crossed::<3>,
+        earlier_entries_expire,
+        time_passes,
+        the_homeserver_loses_the_first::<3>,
+        the_database_is_lost,
+        time_passes,
+        the_link_redacts_what_expires,
+        time_passes,
+        the_gap_can_be_filled,
+        they_are_redacted,
+    ];
+    check(|seed, _| Box::new(Script::with_retention(seed, STEPS, true)));
 }
