@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 use super::queue;
 use super::search_schedule::{self, Outcome, REACH_MAX, REACH_MIN, Reach};
-use crate::failure::Result;
+use crate::failure::{Result, unless_refused};
 use crate::links::Context;
 use crate::matrix::Timeline;
 use crate::matrix::event::Event;
@@ -45,6 +45,21 @@ pub(crate) async fn find_recent(cx: &Context) -> Result<Vec<Event>> {
     let reach = Reach { events: REACH_MIN, back_to: None };
     let earlier = read_backward(cx, position, reach, BTreeSet::new()).await?;
     Ok(select(cx, &earlier, &Timeline::default()).into_iter().map(|it| it.event).collect())
+}
+
+/// Returns the Matrix room's last events, oldest first. There are none if the homeserver refuses, or fails too often.
+pub(crate) async fn read_latest(cx: &Context) -> Result<Vec<Event>> {
+    let read = async {
+        let end = cx.timeline(&cx.matrix_room(), None, true).await?.start;
+        let reach = Reach { events: REACH_MAX, back_to: None };
+        let earlier = read_backward(cx, end, reach, BTreeSet::new()).await?;
+        Ok(earlier.newest_first.into_iter().rev().collect())
+    };
+
+    match unless_refused(read.await) {
+        Err(_) if search_schedule::has_failed_too_often(cx) => Ok(Vec::new()),
+        events => Ok(events?.unwrap_or_default()),
+    }
 }
 
 /// Returns the late events to handle with a page that has just been read, oldest first.

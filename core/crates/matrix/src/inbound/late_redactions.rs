@@ -9,7 +9,7 @@ use crate::links::mappings::SEEN_FOR;
 use crate::matrix::REDACTION_EVENT;
 use crate::matrix::event::Event;
 use crate::output::Direction;
-use crate::recovery::anchors;
+use crate::recovery::{anchors, unmatched};
 use crate::scheduler::Task;
 use crate::shared::Shared;
 
@@ -20,6 +20,8 @@ const POSITIONS: &str = "redactions-from";
 pub(crate) struct Search {
     /// When the replaced rooms are next read.
     due_at: u64,
+    /// When a blocked link next looks for the events of waiting entries.
+    joins_at: u64,
     /// Where the search ahead continues, by the link's position at which it began. It has at most one item.
     ahead: BTreeMap<Option<String>, String>,
 }
@@ -64,12 +66,23 @@ pub(super) async fn read_replaced(cx: &Context) -> Result {
 
 /// A moderator's redaction keeps its turn, because an earlier event may give them their role.
 pub(super) async fn read_ahead(cx: &Context) -> Result {
+    join_waiting_entries(cx).await?;
+
     let position = cx.record().token.clone();
     loop {
         let from = cx.link.late_redactions.borrow().ahead.get(&position).cloned().or(position.clone());
         let Some(end) = read_page(cx, &cx.matrix_room(), from, false).await? else { return Ok(()) };
         cx.link.late_redactions.borrow_mut().ahead = [(position.clone(), end)].into();
     }
+}
+
+/// Only an event with a mapping can be redacted.
+async fn join_waiting_entries(cx: &Context) -> Result {
+    if cx.now() < cx.link.late_redactions.borrow().joins_at {
+        return Ok(());
+    }
+    cx.link.late_redactions.borrow_mut().joins_at = cx.now() + cx.timing.scan;
+    unmatched::search(cx).await
 }
 
 /// Returns where the next page begins.

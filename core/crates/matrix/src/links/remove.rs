@@ -18,7 +18,7 @@ use crate::matrix::{Change, Request};
 use crate::outbound::{erasures, levels, notice_body, origins, sending};
 use crate::output::Report;
 use crate::owed::{expiry, gaps, redactions};
-use crate::recovery::{registry, unplaced};
+use crate::recovery::{registry, unmatched, unplaced};
 use crate::remote::member_lock;
 use crate::shared::Shared;
 use crate::store::ordered;
@@ -66,6 +66,7 @@ pub(crate) async fn step(cx: &Context) -> Result<Next> {
         Some(Ending::Redacting) if redact_last(cx).await? => return Ok(Next::Continue),
         Some(Ending::Redacting) => {
             unplaced::redact_with_room(cx).await?;
+            unmatched::redact_with_room(cx).await?;
             let is_created = cx.record().is_created;
             leave(cx, is_created).await?;
             Ending::Left
@@ -97,6 +98,7 @@ async fn finish_room(cx: &Context) -> Result<Next> {
     if next <= page.head && !page.messages.is_empty() {
         return Ok(Next::Continue);
     }
+    unmatched::search(cx).await?;
     while !expiry::advance(cx, page.first).await? {}
     expiry::erase_users(cx).await?;
     origins::end_mirrored(cx).await?;

@@ -25,9 +25,8 @@ pub(crate) async fn carry(cx: &Context, erasure: &Entry) -> Result {
         return Ok(());
     }
 
-    let erased = cx.entry(seq).await?;
-    unmatched::note_erasure(cx, seq, erased.as_ref());
-    match erased {
+    unmatched::note_erasure(cx, seq).await?;
+    match cx.entry(seq).await? {
         Some(erased) if erased.kind == REACTION => compare_reactions(cx, &erased).await,
         Some(erased) if erased.kind == SETTINGS => titles::erase(cx).await,
         Some(_) => Ok(()),

@@ -8,13 +8,16 @@ use crate::failure::{Code, Failure, Result, unless_refused};
 use crate::links::Context;
 use crate::outbound::{self, erasures};
 use crate::output::Direction;
+use crate::recovery::unmatched;
 
 const ENCRYPTED: &str = "encrypted";
+/// They stop both directions, but no redaction.
+const STOPS: [Code; 3] = [Code::MatrixRoomUnfit, Code::PowerMissing, Code::StrangerPresent];
 /// They stop an entry, but no redaction.
-const OBSTACLES: [Code; 3] = [Code::StrangerPresent, Code::StoreUnavailable, Code::ServerUnavailable];
+const OBSTACLES: [Code; 2] = [Code::StoreUnavailable, Code::ServerUnavailable];
 
 pub(crate) async fn work(cx: &Context, cause: &Failure) -> Result {
-    if cause.is(Code::MatrixRoomUnfit) || cause.is(Code::PowerMissing) {
+    if STOPS.iter().any(|it| cause.is(*it)) {
         cx.link.owed.borrow_mut().is_stopped = true;
         cx.wake_direction(Direction::FromMatrix);
     } else if !OBSTACLES.iter().any(|it| cause.is(*it)) && !cause.is_refusal() {
@@ -45,6 +48,7 @@ async fn carry_erasures(cx: &Context) -> Result {
         for erasure in page.messages.iter().filter(|it| it.kind == ERASURE) {
             let erased = number_in(&erasure.body()["erased"]);
             erasures::redact_with_children(cx, erased).await?;
+            unmatched::note_erasure(cx, erased).await?;
             if erased < page.first {
                 gaps::note_unmapped_erasure(cx, erasure.seq, erased);
             }

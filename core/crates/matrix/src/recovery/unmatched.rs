@@ -3,15 +3,17 @@
 //! Invariant: such an event gets its entry back, and never a second one.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tigerchat_protocol::errors::ErrorCode;
 
 use super::entries::{self, FoundEntry, NANOSECONDS_PER_MS, mapping_for};
-use super::{events, resumption, unplaced};
+use super::{anchors, events, resumption, unplaced};
 use crate::chat::{EDIT, Entry, MESSAGE, REACTION};
 use crate::failure::Result;
+use crate::inbound::late_events;
 use crate::links::Context;
 use crate::links::mappings::{BATCH, SEEN_FOR};
 use crate::matrix::event::Event;
@@ -90,14 +92,21 @@ fn forget(cx: &Context, seq: u64) {
     }
 }
 
-/// Records the erasure of a waiting entry. `erased` is the entry at `seq`, or `None` if it has expired.
-pub(crate) fn note_erasure(cx: &Context, seq: u64, erased: Option<&Entry>) {
-    let Some(place) = places(cx).get(&ordered(seq)) else { return };
+/// Records the erasure of the entry at `seq`, if that waits for its event.
+pub(crate) async fn note_erasure(cx: &Context, seq: u64) -> Result {
+    if places(cx).get(&ordered(seq)).is_none() {
+        return Ok(());
+    }
+
+    let erased = cx.entry(seq).await?;
+    let Some(place) = places(cx).get(&ordered(seq)) else { return Ok(()) };
     if erased.is_some_and(|it| it.time / NANOSECONDS_PER_MS != place.time) {
         // A restore of the cluster has lost the entry that waited.
-        return forget(cx, seq);
+        forget(cx, seq);
+    } else {
+        places(cx).put(&ordered(seq), &Place { is_erased: true, ..place });
     }
-    places(cx).put(&ordered(seq), &Place { is_erased: true, ..place });
+    Ok(())
 }
 
 fn was_erased(cx: &Context, seq: u64) -> bool {
@@ -131,6 +140,41 @@ pub(crate) async fn recognize(cx: &Context, event: &Event) -> Result<bool> {
 
     table(cx).delete(&entries::key_of(event));
     Ok(!matches!(fate, Fate::Lost))
+}
+
+/// Joins the waiting entries with the events that have returned. It is for a link that does not advance in its timeline.
+pub(crate) async fn search(cx: &Context) -> Result {
+    drop_expired(cx);
+
+    for event in awaited_content(cx).await? {
+        anchors::note_handled(cx, &event);
+        // A mapped event stays unseen, so that a link that resumes carries the relations that it holds for it.
+        if recognize(cx, &event).await? && cx.mapping_of(&event.id).is_none() {
+            cx.mark_seen(&event.id);
+        }
+    }
+    Ok(())
+}
+
+/// Redacts the events that have returned to the Matrix room of a deleted room. An existing Matrix room keeps them.
+pub(crate) async fn redact_with_room(cx: &Context) -> Result {
+    if cx.record().is_created {
+        for event in awaited_content(cx).await?.iter().filter(|it| it.redacted_by().is_none()) {
+            redactions::redact(cx, event.room(), &event.id, &event.sender).await?;
+            table(cx).delete(&entries::key_of(event));
+        }
+    }
+    Ok(())
+}
+
+async fn awaited_content(cx: &Context) -> Result<Vec<Event>> {
+    if !table(cx).from("", usize::MAX).iter().any(|(_, it)| it.is_content) {
+        return Ok(Vec::new());
+    }
+
+    let mut events = late_events::read_latest(cx).await?;
+    events.retain(|it| it.is_content() && awaits(cx, it));
+    Ok(events)
 }
 
 async fn fate_of(cx: &Context, unmatched: &Unmatched) -> Result<Fate> {

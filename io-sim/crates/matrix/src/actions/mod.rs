@@ -71,20 +71,33 @@ impl Scenario {
                 self.upgrade_open_room();
             }
             (LinkState::Linked, _) => {
-                let Some(bridge) = &mut self.host.bridge else { return };
-                if let Err(failure) = bridge.unlink(ROOMS[LOBBY]) {
-                    assert!(failure.temporary, "{failure}");
-                    return;
-                }
-                self.ledger.count("unlinked or deleted rooms");
-                self.ledger.notes.push("the operator unlinks the open room".into());
-                self.host.commit();
-                self.links[LOBBY] = LinkState::None;
+                self.unlink_open_room();
+                return;
             }
             _ => return,
         }
+        self.note_link_change();
+    }
+
+    fn note_link_change(&mut self) {
         self.ledger.link_changes[LOBBY] += 1;
         self.homeserver.forget_limits();
+    }
+
+    /// Returns whether the bridge has taken the order.
+    pub(crate) fn unlink_open_room(&mut self) -> bool {
+        let Some(bridge) = &mut self.host.bridge else { return false };
+        if let Err(failure) = bridge.unlink(ROOMS[LOBBY]) {
+            assert!(failure.temporary, "{failure}");
+            return false;
+        }
+
+        self.ledger.count("unlinked or deleted rooms");
+        self.ledger.notes.push("the operator unlinks the open room".into());
+        self.host.commit();
+        self.links[LOBBY] = LinkState::None;
+        self.note_link_change();
+        true
     }
 
     pub(crate) fn delete_open_room(&mut self) {

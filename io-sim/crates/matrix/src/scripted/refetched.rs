@@ -9,7 +9,8 @@ use super::{
     SENDER, Script, Step, check, last_message_has_crossed, sender_joins_and_writes, sender_writes,
     the_database_is_lost,
 };
-use crate::homeserver::rooms::{Event, REDACTION};
+use crate::actions::ADMIN;
+use crate::homeserver::rooms::{Event, LEVELS, REDACTION};
 use crate::ledger::LOBBY;
 
 /// After these, the rebuild has ended without the message.
@@ -77,6 +78,54 @@ fn it_is_redacted_if_its_entry_has_been_erased() {
     check(|seed, _| begin(seed, STEPS));
 }
 
+fn a_kick_needs_the_level<const LEVEL: i64>(script: &mut Script, _: &mut dyn Network) -> bool {
+    let room = script.run.matrix_room(LOBBY);
+    let rooms = &mut script.run.homeserver.rooms;
+    let mut levels = rooms.content(&room, LEVELS, "");
+    levels["kick"] = LEVEL.into();
+    rooms.store(Event::state(&room, ADMIN, LEVELS, "", levels));
+    true
+}
+
+fn the_link_is_blocked(script: &mut Script, _: &mut dyn Network) -> bool {
+    script
+        .run
+        .host
+        .bridge
+        .as_ref()
+        .is_some_and(|it| it.links(script.run.ledger.now).iter().any(|it| it.state == "blocked"))
+}
+
+#[test]
+fn a_blocked_link_redacts_it_if_its_entry_is_erased() {
+    const STEPS: &[Step] = &[
+        a_kick_needs_the_level::<100>,
+        the_link_is_blocked,
+        the_gap_can_be_filled,
+        the_entry_is_erased,
+        it_is_redacted,
+        a_kick_needs_the_level::<50>,
+    ];
+    check(|seed, _| begin(seed, STEPS));
+}
+
+#[test]
+fn an_ending_link_redacts_it_if_its_entry_has_been_erased() {
+    fn it_returns_as_the_room_is_unlinked(script: &mut Script, cluster: &mut dyn Network) -> bool {
+        script.run.unlink_open_room() && the_gap_can_be_filled(script, cluster)
+    }
+
+    const STEPS: &[Step] = &[
+        the_entry_is_erased,
+        the_link_has_passed_the_erasure,
+        sender_writes,
+        last_message_has_crossed,
+        it_returns_as_the_room_is_unlinked,
+        it_is_redacted,
+    ];
+    check(|seed, _| begin(seed, STEPS));
+}
+
 #[test]
 fn it_is_redacted_if_its_erased_entry_has_expired() {
     const STEPS: &[Step] = &[
@@ -116,15 +165,15 @@ fn it_is_redacted_again_if_it_returns_without_its_redaction() {
     check(|seed, _| begin(seed, STEPS));
 }
 
+fn the_sender_redacts_it(script: &mut Script, _: &mut dyn Network) -> bool {
+    let message = the_message(script);
+    let redaction = Event::new(&message.room, SENDER, REDACTION, json!({"redacts": message.id}));
+    script.run.homeserver.rooms.store(redaction);
+    true
+}
+
 #[test]
 fn its_entry_is_erased_if_its_sender_has_redacted_it_meanwhile() {
-    fn the_sender_redacts_it(script: &mut Script, _: &mut dyn Network) -> bool {
-        let message = the_message(script);
-        let redaction = Event::new(&message.room, SENDER, REDACTION, json!({"redacts": message.id}));
-        script.run.homeserver.rooms.store(redaction);
-        true
-    }
-
     const STEPS: &[Step] = &[
         the_sender_redacts_it,
         sender_writes,
@@ -132,6 +181,25 @@ fn its_entry_is_erased_if_its_sender_has_redacted_it_meanwhile() {
         the_gap_can_be_filled,
         another_event_arrives,
         the_link_has_passed_the_erasure,
+    ];
+    check(|seed, _| begin(seed, STEPS));
+}
+
+#[test]
+fn a_blocked_link_erases_its_entry_if_its_sender_has_redacted_it() {
+    fn the_log_has_an_erasure(script: &mut Script, _: &mut dyn Network) -> bool {
+        script.run.backend.logs[LOBBY].values().any(|it| !it["body"]["erased"].is_null())
+    }
+
+    const STEPS: &[Step] = &[
+        the_sender_redacts_it,
+        sender_writes,
+        last_message_has_crossed,
+        a_kick_needs_the_level::<100>,
+        the_link_is_blocked,
+        the_gap_can_be_filled,
+        the_log_has_an_erasure,
+        a_kick_needs_the_level::<50>,
     ];
     check(|seed, _| begin(seed, STEPS));
 }
