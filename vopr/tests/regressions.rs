@@ -115,6 +115,7 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_048_306_595, "both histories create different rooms of one name at the same op"),
     (180_048_780_505, "a global room is placed on a new shard that still runs release 3"),
     (180_048_781_915, "the comparison after a split overtakes a running deletion"),
+    (180_048_816_300, "an older store repeats the version of an upload that is still in flight"),
 ];
 
 #[test]

@@ -2,6 +2,8 @@
 //!
 //! Invariant: an absence begins only with a fault that the scenario has seen, and ends when the device is in the group again.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 
 use crate::host::Store;
@@ -40,6 +42,10 @@ pub(crate) struct Absences {
     /// The room's first entry and its head, as the device was last sent them.
     first: u64,
     head: u64,
+    /// The device's uploads since the last fork, by version.
+    uploads: BTreeMap<u64, Value>,
+    /// An older store has given an upload the version of one that was still in flight. The server takes only the first.
+    pub(crate) has_reused_version: bool,
 }
 
 impl Absences {
@@ -64,11 +70,20 @@ impl Absences {
 
         self.forks += 1;
         self.cluster = None;
+        self.uploads.clear();
         self.all.push(Absence { cause: Cause::Fork, from: self.point(0), until: None });
     }
 
     pub(crate) fn on_damaged_store(&mut self, next_draft: usize) {
         self.all.push(Absence { cause: Cause::Store(next_draft), from: Point::default(), until: None });
+    }
+
+    /// Takes the parameters of `device_set`. Only the first version is repeated as a matter of course.
+    pub(crate) fn on_upload(&mut self, upload: &Value) {
+        let version = number(&upload["version"]);
+        let earlier = self.uploads.insert(version, upload.clone());
+        let is_other = |it: Value| it["device"] == upload["device"] && it != *upload;
+        self.has_reused_version |= version > 1 && earlier.is_some_and(is_other);
     }
 
     /// Takes the result of `room_info` or `history`.

@@ -238,6 +238,10 @@ impl<C: Crypto> Host<C> {
 
     pub(crate) fn call(&mut self, network: &mut dyn Network, call: &Call) {
         self.must_announce &= call.method != "handshake";
+        if call.method == "device_set" {
+            self.absences.on_upload(&call.params);
+        }
+
         self.in_flight.insert(call.id);
         self.link.send(network, &json!({"id": call.id, call.method: call.params}));
     }

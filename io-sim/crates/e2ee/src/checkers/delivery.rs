@@ -121,6 +121,12 @@ impl Ledger {
         self.excuses((was_lost && error.is(Cause::RoomUnproven)).then_some("device-withholds-draft"))
     }
 
+    /// The server may hand out key packages whose private keys were only in the store that an older copy has replaced.
+    fn excuses_unusable_welcome(&self, host: &Host<impl Crypto>) -> bool {
+        let has_lost_packages = host.was_restored && host.absences.has_reused_version;
+        self.excuses(has_lost_packages.then_some("device-misses-lost-upload"))
+    }
+
     /// After a fork, the application itself may pick a text that its device is about to hide.
     pub(crate) fn note_parent(&mut self, host: &Host<impl Crypto>, draft: &Draft) {
         let parent = host.store.texts.get(&draft.parent).filter(|_| self.forks == 0);
@@ -198,7 +204,8 @@ impl Ledger {
                 && !self.has_lost_erasure(message.drafted, point);
             if is_present || number >= self.calm_from {
                 let is_direct = store.sources.get(message.time).is_some_and(|it| *it != Source::Copied);
-                require(NAME, is_direct && message.is_held_by(host), || {
+                let is_from_group = is_direct && message.is_held_by(host);
+                require(NAME, is_from_group || self.excuses_unusable_welcome(host), || {
                     format!("{}, and none from the group; {absences:?}", state())
                 })?;
             }
