@@ -47,10 +47,13 @@ pub(crate) async fn find_recent(cx: &Context) -> Result<Vec<Event>> {
     Ok(select(cx, &earlier, &Timeline::default()).into_iter().map(|it| it.event).collect())
 }
 
-/// Returns the Matrix room's last events, oldest first. There are none if the homeserver refuses, or fails too often.
-pub(crate) async fn read_latest(cx: &Context) -> Result<Vec<Event>> {
+/// Returns the events before a position or the room's end, oldest first. There are none if the homeserver refuses, or fails too often.
+pub(super) async fn read_before(cx: &Context, position: Option<String>) -> Result<Vec<Event>> {
     let read = async {
-        let end = cx.timeline(&cx.matrix_room(), None, true).await?.start;
+        let end = match position {
+            None => cx.timeline(&cx.matrix_room(), None, true).await?.start,
+            position => position,
+        };
         let reach = Reach { events: REACH_MAX, back_to: None };
         let earlier = read_backward(cx, end, reach, BTreeSet::new()).await?;
         Ok(earlier.newest_first.into_iter().rev().collect())

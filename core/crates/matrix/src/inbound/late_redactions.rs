@@ -3,13 +3,14 @@
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 
+use super::stalled;
 use crate::failure::{Result, unless_refused};
 use crate::links::Context;
 use crate::links::mappings::SEEN_FOR;
 use crate::matrix::REDACTION_EVENT;
 use crate::matrix::event::Event;
 use crate::output::Direction;
-use crate::recovery::{anchors, unmatched};
+use crate::recovery::anchors;
 use crate::scheduler::Task;
 use crate::shared::Shared;
 
@@ -20,8 +21,8 @@ const POSITIONS: &str = "redactions-from";
 pub(crate) struct Search {
     /// When the replaced rooms are next read.
     due_at: u64,
-    /// When a blocked link next looks for the events of waiting entries.
-    joins_at: u64,
+    /// When a blocked link next looks for returned events.
+    looks_at: u64,
     /// Where the search ahead continues, by the link's position at which it began. It has at most one item.
     ahead: BTreeMap<Option<String>, String>,
 }
@@ -66,7 +67,7 @@ pub(super) async fn read_replaced(cx: &Context) -> Result {
 
 /// A moderator's redaction keeps its turn, because an earlier event may give them their role.
 pub(super) async fn read_ahead(cx: &Context) -> Result {
-    join_waiting_entries(cx).await?;
+    look_for_returned(cx).await?;
 
     let position = cx.record().token.clone();
     loop {
@@ -76,13 +77,13 @@ pub(super) async fn read_ahead(cx: &Context) -> Result {
     }
 }
 
-/// Only an event with a mapping can be redacted.
-async fn join_waiting_entries(cx: &Context) -> Result {
-    if cx.now() < cx.link.late_redactions.borrow().joins_at {
+/// A removal reaches only the events that the link knows.
+async fn look_for_returned(cx: &Context) -> Result {
+    if cx.now() < cx.link.late_redactions.borrow().looks_at {
         return Ok(());
     }
-    cx.link.late_redactions.borrow_mut().joins_at = cx.now() + cx.timing.scan;
-    unmatched::search(cx).await
+    cx.link.late_redactions.borrow_mut().looks_at = cx.now() + cx.timing.scan;
+    stalled::handle_returned(cx).await
 }
 
 /// Returns where the next page begins.

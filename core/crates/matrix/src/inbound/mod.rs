@@ -15,6 +15,7 @@ pub(crate) mod pacing;
 pub(crate) mod queue;
 pub(crate) mod refusals;
 pub(crate) mod search_schedule;
+pub(crate) mod stalled;
 pub(crate) mod upgrades;
 
 use alloc::vec::Vec;
@@ -172,7 +173,9 @@ async fn conclude(cx: &Context, event: &str) -> Result {
 
 async fn carry(cx: &Context, event: &Event) -> Result {
     anchors::note_handled(cx, event);
-    let has_crossed = unmatched::recognize(cx, event).await? || cx.mapping_of(&event.id).is_some();
+    let is_joined = unmatched::recognize(cx, event).await?;
+    // Expiry drops a mapping even if the redaction of its event is still owed.
+    let has_crossed = is_joined || cx.mapping_of(&event.id).is_some() || redactions::is_due(cx, &event.id);
 
     let is_live = event.redacted_by().is_none();
     let kind = if POLL_EVENTS.contains(&&*event.kind) { MESSAGE_EVENT } else { &event.kind };

@@ -11,14 +11,14 @@ use super::mappings::BATCH;
 use super::{Context, Ending, Link, Next, records};
 use crate::chat::ERASURE;
 use crate::failure::{Result, unless_refused};
-use crate::inbound::upgrades;
+use crate::inbound::{stalled, upgrades};
 use crate::matrix::event::is_present;
 use crate::matrix::state::{RoomState, TOMBSTONE_EVENT};
 use crate::matrix::{Change, Request};
 use crate::outbound::{erasures, levels, notice_body, origins, sending};
 use crate::output::Report;
 use crate::owed::{expiry, gaps, redactions};
-use crate::recovery::{registry, unmatched, unplaced};
+use crate::recovery::{registry, unplaced};
 use crate::remote::member_lock;
 use crate::shared::Shared;
 use crate::store::ordered;
@@ -60,13 +60,13 @@ pub(crate) async fn step(cx: &Context) -> Result<Next> {
             unless_refused(sending::resolve(cx).await)?;
             // If the event in flight arrives later, it must count as a stray: the mappings are redacted only once.
             cx.update(|it| it.sending = None);
+            stalled::redact_with_room(cx).await?;
             announce(cx, "has been deleted").await?;
             Ending::Redacting
         }
         Some(Ending::Redacting) if redact_last(cx).await? => return Ok(Next::Continue),
         Some(Ending::Redacting) => {
             unplaced::redact_with_room(cx).await?;
-            unmatched::redact_with_room(cx).await?;
             let is_created = cx.record().is_created;
             leave(cx, is_created).await?;
             Ending::Left
@@ -98,7 +98,7 @@ async fn finish_room(cx: &Context) -> Result<Next> {
     if next <= page.head && !page.messages.is_empty() {
         return Ok(Next::Continue);
     }
-    unmatched::search(cx).await?;
+    stalled::handle_returned(cx).await?;
     while !expiry::advance(cx, page.first).await? {}
     expiry::erase_users(cx).await?;
     origins::end_mirrored(cx).await?;

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a message's edits and reactions are redacted with it, because a homeserver keeps serving them.
 
+use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use serde_json::json;
@@ -44,9 +46,13 @@ pub(crate) async fn redact_with_children(cx: &Context, seq: u64) -> Result {
 
 /// Redacts an entry's events.
 pub(crate) async fn redact(cx: &Context, seq: u64) -> Result {
-    let Some(mapping) = cx.mapping(seq) else { return Ok(()) };
-    for event in mapping.events() {
+    let mut done = BTreeSet::<String>::new();
+
+    // The mapping is read again each time, because the other task may add a file's event that has returned.
+    while let Some(mapping) = cx.mapping(seq) {
+        let Some(event) = mapping.events().find(|it| !done.contains(*it)) else { break };
         redact_event(cx, &mapping, event).await?;
+        done.insert(event.into());
     }
     cx.retire(seq, true);
     Ok(())

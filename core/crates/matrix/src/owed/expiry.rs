@@ -73,7 +73,7 @@ pub(crate) async fn advance(cx: &Context, first: u64) -> Result<bool> {
     for (seq, mapping) in &expired {
         if cx.record().redacts_expired && cx.owns(mapping) {
             redact(cx, *seq).await?;
-            cx.drop_mapping(*seq, mapping);
+            cx.drop_mapping(*seq, cx.mapping(*seq).as_ref().unwrap_or(mapping));
         } else if let Some(author) = cx.author_of(mapping) {
             users::note(cx, &author);
             entries_of(cx, &cx.link, &author).put(&ordered(*seq), seq);

@@ -36,6 +36,8 @@ pub(crate) struct Recovery {
     pub(crate) last_sent: u64,
     /// A rebuild could not tell whether events up to this time had crossed, because their entries had expired.
     pub(crate) expired_until: u64,
+    /// When the last rebuild ended, in Unix milliseconds.
+    pub(crate) rebuilt_at: Option<u64>,
     /// The homeserver's list has shown that the link has left. Only a restore can make it show the link as it was before.
     pub(crate) is_end_listed: bool,
     pub(crate) is_database_behind: bool,
@@ -244,6 +246,7 @@ fn finish(cx: &Context, survey: &Survey) {
         // The homeserver may remember transactions whose events have been redacted since.
         position::change_tag(cx);
         cx.update(|it| it.recovery.expired_until = it.recovery.expired_until.max(survey.expired_until));
+        cx.update(|it| it.recovery.rebuilt_at = Some(cx.unix()));
         gaps::note_rebuild(cx);
         unmatched::note_all(cx);
     }

@@ -3,17 +3,15 @@
 //! Invariant: such an event gets its entry back, and never a second one.
 
 use alloc::string::String;
-use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tigerchat_protocol::errors::ErrorCode;
 
 use super::entries::{self, FoundEntry, NANOSECONDS_PER_MS, mapping_for};
-use super::{anchors, events, resumption, unplaced};
+use super::{events, resumption, unplaced};
 use crate::chat::{EDIT, Entry, MESSAGE, REACTION};
 use crate::failure::Result;
-use crate::inbound::late_events;
 use crate::links::Context;
 use crate::links::mappings::{BATCH, SEEN_FOR};
 use crate::matrix::event::Event;
@@ -30,6 +28,12 @@ struct Unmatched {
     is_content: bool,
     /// The sequence of the message that an edit or a reaction changes, or zero.
     changed: u64,
+}
+
+impl Unmatched {
+    fn is_erased(&self, cx: &Context) -> bool {
+        was_erased(cx, self.seq) || was_erased(cx, self.changed)
+    }
 }
 
 /// The row of an unmatched entry by sequence. It stays after the entry's event has arrived, because the message's edits
@@ -124,11 +128,16 @@ pub(crate) fn awaits(cx: &Context, event: &Event) -> bool {
     find(cx, event).is_some()
 }
 
+/// Whether an entry waits for this event, and the link has read its erasure or that of its message.
+pub(crate) fn awaits_erased(cx: &Context, event: &Event) -> bool {
+    find(cx, event).is_some_and(|it| it.is_erased(cx))
+}
+
 /// Joins an event with the entry that waits for it. Returns whether there was one.
 pub(crate) async fn recognize(cx: &Context, event: &Event) -> Result<bool> {
     let Some(unmatched) = find(cx, event) else { return Ok(false) };
     let fate = fate_of(cx, &unmatched).await?;
-    let is_erased = was_erased(cx, unmatched.seq) || was_erased(cx, unmatched.changed);
+    let is_erased = unmatched.is_erased(cx);
 
     match &fate {
         Fate::Lost => {}
@@ -140,41 +149,6 @@ pub(crate) async fn recognize(cx: &Context, event: &Event) -> Result<bool> {
 
     table(cx).delete(&entries::key_of(event));
     Ok(!matches!(fate, Fate::Lost))
-}
-
-/// Joins the waiting entries with the events that have returned. It is for a link that does not advance in its timeline.
-pub(crate) async fn search(cx: &Context) -> Result {
-    drop_expired(cx);
-
-    for event in awaited_content(cx).await? {
-        anchors::note_handled(cx, &event);
-        // A mapped event stays unseen, so that a link that resumes carries the relations that it holds for it.
-        if recognize(cx, &event).await? && cx.mapping_of(&event.id).is_none() {
-            cx.mark_seen(&event.id);
-        }
-    }
-    Ok(())
-}
-
-/// Redacts the events that have returned to the Matrix room of a deleted room. An existing Matrix room keeps them.
-pub(crate) async fn redact_with_room(cx: &Context) -> Result {
-    if cx.record().is_created {
-        for event in awaited_content(cx).await?.iter().filter(|it| it.redacted_by().is_none()) {
-            redactions::redact(cx, event.room(), &event.id, &event.sender).await?;
-            table(cx).delete(&entries::key_of(event));
-        }
-    }
-    Ok(())
-}
-
-async fn awaited_content(cx: &Context) -> Result<Vec<Event>> {
-    if !table(cx).from("", usize::MAX).iter().any(|(_, it)| it.is_content) {
-        return Ok(Vec::new());
-    }
-
-    let mut events = late_events::read_latest(cx).await?;
-    events.retain(|it| it.is_content() && awaits(cx, it));
-    Ok(events)
 }
 
 async fn fate_of(cx: &Context, unmatched: &Unmatched) -> Result<Fate> {

@@ -18,7 +18,7 @@ fn a_chat_user_writes(script: &mut Script, _: &mut dyn Network) -> bool {
     true
 }
 
-fn the_room_is_deleted(script: &mut Script, _: &mut dyn Network) -> bool {
+pub(super) fn the_room_is_deleted(script: &mut Script, _: &mut dyn Network) -> bool {
     script.run.delete_open_room();
     script.run.ledger.link_changes[LOBBY] += 1;
     true

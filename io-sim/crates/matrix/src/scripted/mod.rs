@@ -19,8 +19,8 @@ use io_sim::observe::history::clients::{ApplicationEvent, ClientEvent};
 use io_sim::{Plan, Recipe};
 use serde_json::json;
 
-use crate::actions::MATRIX_USERS;
-use crate::homeserver::rooms::{Event, MESSAGE};
+use crate::actions::{ADMIN, MATRIX_USERS};
+use crate::homeserver::rooms::{Event, LEVELS, MESSAGE};
 use crate::host::Rows;
 use crate::ledger::LOBBY;
 use crate::older::Snapshot;
@@ -148,6 +148,24 @@ fn sender_writes(script: &mut Script, _: &mut dyn Network) -> bool {
 
 fn last_message_has_crossed(script: &mut Script, _: &mut dyn Network) -> bool {
     !script.run.host.entries_of(&script.last_event_of_sender().id).is_empty()
+}
+
+fn a_kick_needs_the_level<const LEVEL: i64>(script: &mut Script, _: &mut dyn Network) -> bool {
+    let room = script.run.matrix_room(LOBBY);
+    let rooms = &mut script.run.homeserver.rooms;
+    let mut levels = rooms.content(&room, LEVELS, "");
+    levels["kick"] = LEVEL.into();
+    rooms.store(Event::state(&room, ADMIN, LEVELS, "", levels));
+    true
+}
+
+fn the_link_is_blocked(script: &mut Script, _: &mut dyn Network) -> bool {
+    script
+        .run
+        .host
+        .bridge
+        .as_ref()
+        .is_some_and(|it| it.links(script.run.ledger.now).iter().any(|it| it.state == "blocked"))
 }
 
 fn bridge_restarts(script: &mut Script, cluster: &mut dyn Network) -> bool {

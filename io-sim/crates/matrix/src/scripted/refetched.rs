@@ -6,11 +6,10 @@ use serde_json::json;
 use super::expired::{another_event_arrives, earlier_entries_expire};
 use super::gaps::the_gap_can_be_filled;
 use super::{
-    SENDER, Script, Step, check, last_message_has_crossed, sender_joins_and_writes, sender_writes,
-    the_database_is_lost,
+    SENDER, Script, Step, a_kick_needs_the_level, check, last_message_has_crossed, sender_joins_and_writes,
+    sender_writes, the_database_is_lost, the_link_is_blocked,
 };
-use crate::actions::ADMIN;
-use crate::homeserver::rooms::{Event, LEVELS, REDACTION};
+use crate::homeserver::rooms::{Event, REDACTION};
 use crate::ledger::LOBBY;
 
 /// After these, the rebuild has ended without the message.
@@ -76,24 +75,6 @@ fn it_is_redacted_if_its_entry_has_been_erased() {
         it_is_redacted,
     ];
     check(|seed, _| begin(seed, STEPS));
-}
-
-fn a_kick_needs_the_level<const LEVEL: i64>(script: &mut Script, _: &mut dyn Network) -> bool {
-    let room = script.run.matrix_room(LOBBY);
-    let rooms = &mut script.run.homeserver.rooms;
-    let mut levels = rooms.content(&room, LEVELS, "");
-    levels["kick"] = LEVEL.into();
-    rooms.store(Event::state(&room, ADMIN, LEVELS, "", levels));
-    true
-}
-
-fn the_link_is_blocked(script: &mut Script, _: &mut dyn Network) -> bool {
-    script
-        .run
-        .host
-        .bridge
-        .as_ref()
-        .is_some_and(|it| it.links(script.run.ledger.now).iter().any(|it| it.state == "blocked"))
 }
 
 #[test]

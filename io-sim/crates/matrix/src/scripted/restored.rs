@@ -1,12 +1,14 @@
 //! Restores of the homeserver that the link's own position does not show.
 
-use io_sim::application::{Network, OlderStore, number};
+use io_sim::application::{Application, Network, OlderStore, number};
 use serde_json::json;
 
+use super::endings::the_room_is_deleted;
 use super::expired::earlier_entries_expire;
 use super::gaps::the_gap_can_be_filled;
 use super::{
-    SENDER, Script, Step, check, last_message_has_crossed, sender_joins_and_writes, the_database_is_lost,
+    SENDER, Script, Step, a_kick_needs_the_level, check, last_message_has_crossed, sender_joins_and_writes,
+    the_database_is_lost, the_link_is_blocked,
 };
 use crate::actions::{ADMIN, CHAT_USERS};
 use crate::homeserver::rooms::{Event, MESSAGE, REDACTION};
@@ -106,29 +108,65 @@ fn a_returned_event_of_a_ghost_is_redacted_if_a_rebuild_has_sent_its_entry_again
     check(|seed, _| Script::begin(seed, STEPS));
 }
 
+fn its_entry_is_erased(script: &mut Script, _: &mut dyn Network) -> bool {
+    let seq = number(&first_event(script).content["tigerchat.entry"]["seq"]);
+    script.run.write(LOBBY, None, "erase", json!({"seq": seq}));
+    true
+}
+
+/// After these, the rebuild has ended without the first of two messages.
+const FIRST_IS_MISSING: &[Step] = &[
+    a_chat_user_writes,
+    events_have_crossed::<1>,
+    a_chat_user_writes,
+    events_have_crossed::<2>,
+    the_homeserver_loses_the_first::<1>,
+    the_database_is_lost,
+    time_passes,
+];
+
+fn begin_without_first(seed: u64, later_steps: &[Step]) -> Box<dyn Application> {
+    Script::begin(seed, [FIRST_IS_MISSING, later_steps].concat().leak())
+}
+
 #[test]
-fn a_returned_event_of_a_ghost_stays_until_its_erasure_if_it_is_the_only_one() {
-    fn its_entry_is_erased(script: &mut Script, _: &mut dyn Network) -> bool {
-        let seq = number(&first_event(script).content["tigerchat.entry"]["seq"]);
-        script.run.write(LOBBY, None, "erase", json!({"seq": seq}));
-        true
+fn a_blocked_link_redacts_a_returned_event_of_a_ghost_if_its_entry_is_erased() {
+    const STEPS: &[Step] = &[
+        a_kick_needs_the_level::<100>,
+        the_link_is_blocked,
+        its_entry_is_erased,
+        the_gap_can_be_filled,
+        the_first_event_is_visible::<false>,
+        a_kick_needs_the_level::<50>,
+    ];
+    check(|seed, _| begin_without_first(seed, STEPS));
+}
+
+#[test]
+fn the_deletion_of_a_room_redacts_an_event_of_a_ghost_that_has_just_returned() {
+    fn the_link_is_ending(script: &mut Script, _: &mut dyn Network) -> bool {
+        script.run.host.link_records().values().any(|it| it["ending"] == "Deleted")
     }
 
     const STEPS: &[Step] = &[
-        a_chat_user_writes,
-        events_have_crossed::<1>,
-        a_chat_user_writes,
-        events_have_crossed::<2>,
-        the_homeserver_loses_the_first::<1>,
-        the_database_is_lost,
-        time_passes,
+        the_room_is_deleted,
+        the_link_is_ending,
+        the_gap_can_be_filled,
+        the_first_event_is_visible::<false>,
+    ];
+    check(|seed, _| begin_without_first(seed, STEPS));
+}
+
+#[test]
+fn a_returned_event_of_a_ghost_stays_until_its_erasure_if_it_is_the_only_one() {
+    const STEPS: &[Step] = &[
         the_gap_can_be_filled,
         time_passes,
         the_first_event_is_visible::<true>,
         its_entry_is_erased,
         the_first_event_is_visible::<false>,
     ];
-    check(|seed, _| Script::begin(seed, STEPS));
+    check(|seed, _| begin_without_first(seed, STEPS));
 }
 
 #[test]
