@@ -127,6 +127,21 @@ fn a_deleted_users_erasures_and_departure_travel() {
 }
 
 #[test]
+fn a_deletion_does_not_report_a_title_that_another_user_has_set_again() {
+    let all = &mut world::<2>();
+    all[EU].ok("ada", "room_update", json!({"title": "Team"}));
+    all[EU].ok("server", "room_update", json!({"title": "Other"}));
+    all[EU].ok("server", "room_update", json!({"title": "Team"}));
+    all[EU].ok("server", "user_delete", json!({"user": "ada", "erase": true}));
+    all[EU].harness.pass(3_000);
+
+    let result = all[EU].ok("server", "user_deletion", json!({"user": "ada"}));
+    assert_eq!(result["state"], "done");
+    assert_eq!(result["rooms"][0]["settings_cleared"], false);
+    assert_eq!(all[EU].info("bob")["title"], "Team");
+}
+
+#[test]
 fn the_largest_message_of_the_longest_name_travels_and_is_erased() {
     let (all, user) = (&mut world::<2>(), &"n".repeat(255));
     all[EU].ok("ada", "member_set", json!({"user": user}));

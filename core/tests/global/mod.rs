@@ -60,7 +60,7 @@ impl Region {
             }
         };
         let user = self.users.entry(user.into()).or_insert_with(log_in);
-        if !matches!(method, "changes" | "block" | "user_delete") {
+        if !matches!(method, "changes" | "block" | "user_delete" | "user_deletion") {
             members.as_object_mut().unwrap().entry("room").or_insert("world".into());
         }
         if matches!(method, "history" | "members" | "room_info") {

@@ -304,9 +304,11 @@ impl Walk<'_, '_> {
             return Ok(false);
         }
 
+        // In a global room, only the erasure of the deciding entry clears a text, and its author is the setter.
+        let clears_by_text = clears_settings && !chat.is_global(id);
         let current = blocks.rows(|source| {
             RoomText::ALL.map(|field| {
-                (clears_settings && chat.has_room_text(id, field))
+                (clears_by_text && chat.has_room_text(id, field))
                     .then(|| fingerprint(&chat.room_text(source, id, field)))
             })
         })?;
