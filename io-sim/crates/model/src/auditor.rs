@@ -211,6 +211,7 @@ impl Auditor {
             Seen::Sent(call) => {
                 let stream = self.streams.get_mut(&call.client).expect("it has logged in");
                 stream.offered = call.new_token.clone().map(|token| Login { token, ..call.login.clone() });
+                stream.subscription_at_call = stream.subscriptions.get(call.room()).copied();
                 // The first attempt may have made the change, before a later connection began.
                 if matches!(call.method, "block" | "unblock") && !call.is_retry {
                     self.owe_blocks(call, start);
@@ -258,8 +259,15 @@ impl Auditor {
     ) -> Verdict {
         let mut refusals = request::refusals(call, setup);
         let stream = self.streams.get_mut(&call.client).expect("it has logged in");
-        let subscription = stream.subscriptions.get(call.room()).copied();
+        let mut subscription = stream.subscriptions.get(call.room()).copied();
         stream.offered = None;
+
+        // The edge checks a signal's subscription on arrival, and may end that while it asks the shard for the user's rights.
+        let has_passed_check = !outcome.as_ref().is_err_and(|error| error["name"] == "not_subscribed");
+        if call.method == "signal" && has_passed_check {
+            subscription = subscription.or(stream.subscription_at_call);
+        }
+
         require!(outcome.is_err() || !call.login.token.is_expired_at(when.earliest), "its token had expired");
         if !refusals.is_certain() {
             check_connection(call, subscription.is_some(), when, &mut refusals);

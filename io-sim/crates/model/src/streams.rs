@@ -19,6 +19,8 @@ pub(crate) struct Stream {
     /// The login of an unanswered `refresh`, whose effects are pushed before its reply.
     pub(crate) offered: Option<Login>,
     pub(crate) subscriptions: BTreeMap<String, Subscription>,
+    /// The subscription to the room of the last command, when that was sent.
+    pub(crate) subscription_at_call: Option<Subscription>,
     /// The last `room_changed` of each room that the user is in.
     inbox: BTreeMap<String, Value>,
     /// Not all rooms are pushed: the token has changed, or this is the line protocol.
