@@ -36,6 +36,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_030_002_986, "a terminal shows the removal of an encrypted file"),
         (180_026_001_002, "a dead replica keeps the shard at a release without `around_unread`"),
         (180_048_104_451, "a device flushes its backup just after its user has returned to a room"),
+        (180_048_819_174, "a deleted user's title of a global room was set again by another"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }
@@ -116,6 +117,8 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_048_780_505, "a global room is placed on a new shard that still runs release 3"),
     (180_048_781_915, "the comparison after a split overtakes a running deletion"),
     (180_048_816_300, "an older store repeats the version of an upload that is still in flight"),
+    (180_048_818_195, "a frame is replayed to a mirror, and again when that has become a member"),
+    (180_048_819_160, "a subscription ends while the shard checks its signal"),
 ];
 
 #[test]

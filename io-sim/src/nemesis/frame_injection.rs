@@ -68,7 +68,14 @@ pub(crate) struct RecordedFrame {
 #[derive(Clone, Debug)]
 struct Replay {
     frame: RecordedFrame,
-    recorded_in: Option<u64>,
+    recorded_in: Option<Life>,
+}
+
+/// A mirror has a record of frames of its own, and ignores most. So it begins anew when it becomes a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Life {
+    of_process: u64,
+    is_mirror: bool,
 }
 
 /// The chance of a replay instead of a forgery, and the chance of switching to another frame.
@@ -178,7 +185,7 @@ impl World<'_> {
         // A recovering replica ignores frames.
         let listens = self.view_of(to).is_none_or(|view| view.status != Status::Recovering);
         if self.drain_until_idle(to) && listens {
-            let life = Some(self.processes[to].life);
+            let life = Some(Life { of_process: self.processes[to].life, is_mirror: self.is_copying(to) });
             if recorded_in == life {
                 self.inject_frame(to, Tampering::Again, bytes);
             } else {
