@@ -9,13 +9,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tigerchat_protocol::errors::ErrorCode;
 
-use crate::chat::{Commit, Entry, unless_denied};
+use crate::chat::{Commit, ERASURE, Entry, number_in, unless_denied};
 use crate::failure::{Failure, Result};
 use crate::keys::Key;
 use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
 use crate::matrix::event::Event;
 use crate::outbound::erasures;
+use crate::owed::{expiry, gaps, redactions};
+use crate::recovery::unplaced;
 use crate::store::{Table, ordered};
 
 const SENDERS_REMEMBERED: usize = 1_000;
@@ -114,10 +116,10 @@ pub(super) async fn execute(cx: &Context, event: &Event, command: Command<'_>) -
     intents(cx).put(&key_of(event), &Intent { time, from, mapping: mapping.clone(), refusal: None });
     let key = Key { time, tag: cx.tag.get(), event: Key::event_of(&event.id), part };
     members["key"] = key.text().into();
-    let failure = match cx.command::<Commit>(Some(&event.sender), method, members).await {
+    let reply = match cx.command::<Commit>(Some(&event.sender), method, members).await {
         Ok(commit) if !commit.duplicate => return Ok(done(cx, event, mapping, commit.seq, commit.chain)),
-        Ok(_) => None,
-        Err(failure) if is_final(&failure, mapping.is_some()) => Some(failure),
+        Ok(duplicate) => Ok(duplicate),
+        Err(failure) if is_final(&failure, mapping.is_some()) => Err(failure),
         Err(failure) => return Err(failure),
     };
     // Neither a duplicate nor a refusal tells whether an earlier attempt was committed.
@@ -127,14 +129,25 @@ pub(super) async fn execute(cx: &Context, event: &Event, command: Command<'_>) -
     {
         return Ok(done(cx, event, mapping, entry.seq, entry.chain));
     }
-    match failure {
-        None => Ok(Outcome::Unchanged),
-        Some(failure) if failure.kind() == Some(ErrorCode::KeyConflict) => Ok(Outcome::Unchanged),
-        Some(failure) if matches!(failure.kind(), Some(ErrorCode::KeyTooOld | ErrorCode::KeyFromFuture)) => {
+
+    // A message always makes an entry. So if its key is known and the search has failed, that entry has expired.
+    match reply {
+        Ok(duplicate) if method == "publish" => {
+            map_expired(cx, event, mapping, duplicate).await?;
+            Ok(Outcome::Done)
+        }
+        Ok(_) => Ok(Outcome::Unchanged),
+        Err(failure) if failure.kind() == Some(ErrorCode::KeyConflict) => {
+            if method == "publish" {
+                unplaced::note_late(cx, event).await?;
+            }
+            Ok(Outcome::Unchanged)
+        }
+        Err(failure) if matches!(failure.kind(), Some(ErrorCode::KeyTooOld | ErrorCode::KeyFromFuture)) => {
             finish(cx, event);
             Err(Failure { temporary: true, ..failure })
         }
-        Some(failure) => {
+        Err(failure) => {
             if failure.kind() == Some(ErrorCode::Forbidden) {
                 cx.check_rights(&cx.link.room).await?;
             }
@@ -168,11 +181,35 @@ fn done(cx: &Context, event: &Event, mapping: Option<Mapping>, seq: u64, chain: 
     Outcome::Done
 }
 
+/// Maps a message whose entry has expired unread. The other task may have passed its erasure, or the gap that has it.
+async fn map_expired(cx: &Context, event: &Event, mapping: Option<Mapping>, commit: Commit) -> Result {
+    let Commit { seq, chain, .. } = commit;
+    let is_erasure = |it: &Entry| it.kind == ERASURE && number_in(&it.body()["erased"]) == seq;
+    let first = cx.history(None, json!({"limit": 1})).await?.first;
+    let is_unread = seq < first && cx.mapping_of(&event.id).is_none();
+
+    // A mapped event is not carried again, so a failure must come before the mapping.
+    if is_unread && find_entry(cx, first, is_erasure).await?.is_some() {
+        redactions::redact(cx, event.room(), &event.id, &event.sender).await?;
+    }
+    done(cx, event, mapping, seq, chain);
+
+    if is_unread {
+        expiry::return_to(cx, seq);
+        gaps::note(cx, first);
+    }
+    Ok(())
+}
+
 /// Finds the entry with this key. It ignores the key's `part`, because 0.1.2 uses another `part` for a reply that it
 /// publishes without its parent.
-async fn search(cx: &Context, key: Key, mut from: u64) -> Result<Option<Entry>> {
+async fn search(cx: &Context, key: Key, from: u64) -> Result<Option<Entry>> {
     let has_key =
         |entry: &Entry| Key::parse(&entry.key).is_some_and(|it| Key { part: key.part, ..it } == key);
+    find_entry(cx, from, has_key).await
+}
+
+async fn find_entry(cx: &Context, mut from: u64, is_it: impl Fn(&Entry) -> bool) -> Result<Option<Entry>> {
     loop {
         let page = match cx.entries_from(from).await {
             Err(failure) if failure.kind() == Some(ErrorCode::PositionGone) => {
@@ -183,7 +220,7 @@ async fn search(cx: &Context, key: Key, mut from: u64) -> Result<Option<Entry>> 
             page => page?,
         };
         let Some(last) = page.messages.last().map(|it| it.seq) else { return Ok(None) };
-        match page.messages.into_iter().find(has_key) {
+        match page.messages.into_iter().find(&is_it) {
             None if last < page.head => from = last + 1,
             found => return Ok(found),
         }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tigerchat_protocol::errors::ErrorCode;
 
 use super::commands::{self, Command, Outcome};
-use super::refusals::{give_up, refuse};
+use super::refusals::{give_up, keep_with_message, refuse};
 use super::{pacing, queue};
 use crate::chat::{EDIT, MENTIONS_MAX, MESSAGE, REACTION, unless_denied};
 use crate::failure::{Code, Result};
@@ -139,7 +139,12 @@ async fn edit(cx: &Context, event: &Event, original: &str) -> Result {
     let (members, mapping) = (json!({"seq": seq, "body": body}), Some(mapping(cx, event, EDIT, seq)));
     match write(cx, event, content, Command { method: "edit", members, part: 0, mapping }).await? {
         Outcome::Refused(failure) => give_up(cx, event, Some(seq), failure).await,
-        _ => Ok(()),
+        Outcome::Unchanged => {
+            // It has no mapping, and must still go with its message.
+            keep_with_message(cx, event, seq);
+            Ok(())
+        }
+        Outcome::Done => Ok(()),
     }
 }
 
