@@ -14,7 +14,7 @@ use crate::links::mappings::Mapping;
 use crate::links::{Context, Link};
 use crate::outbound::erasures;
 use crate::output::Direction;
-use crate::recovery::unplaced;
+use crate::recovery::{anchors, unplaced};
 use crate::scheduler::Task;
 use crate::shared::Shared;
 use crate::store::{Table, ordered};
@@ -73,7 +73,10 @@ pub(crate) async fn advance(cx: &Context, first: u64) -> Result<bool> {
     for (seq, mapping) in &expired {
         if cx.record().redacts_expired && cx.owns(mapping) {
             redact(cx, *seq).await?;
-            cx.drop_mapping(*seq, cx.mapping(*seq).as_ref().unwrap_or(mapping));
+            if let Some(redacted) = cx.mapping(*seq) {
+                anchors::note_dropped(cx, &redacted);
+                cx.drop_mapping(*seq, &redacted);
+            }
         } else if let Some(author) = cx.author_of(mapping) {
             users::note(cx, &author);
             entries_of(cx, &cx.link, &author).put(&ordered(*seq), seq);

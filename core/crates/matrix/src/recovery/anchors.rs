@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::failure::{Code, Result, unless_refused};
 use crate::inbound::late_redactions;
 use crate::links::Context;
+use crate::links::mappings::Mapping;
 use crate::matrix::event::Event;
 use crate::matrix::{MEMBER_EVENT, REDACTION_EVENT, Request, Timeline};
 use crate::output::Direction;
@@ -47,6 +48,13 @@ pub(super) fn was_redacted(cx: &Context, event: &str) -> bool {
 /// The Matrix user who had redacted this event when the link saw it.
 pub(super) fn remover_in_matrix(cx: &Context, event: &str) -> Option<String> {
     cx.table("removers").get(event)
+}
+
+/// Takes a mapping that is about to be dropped. If its event is redacted, that must not return with a restore.
+pub(crate) fn note_dropped(cx: &Context, mapping: &Mapping) {
+    if mapping.is_redacted {
+        cx.table("redactions").put(&mapping.event, &true);
+    }
 }
 
 /// Takes an event that is about to be carried or matched. If it is redacted already, it must not return with a restore.
