@@ -209,6 +209,9 @@ fn matrix_seeds_that_once_failed_pass() {
         (180_048_756_025, "a reply crosses without its expired parent just before a crash"),
         (180_048_758_111, "a lost database finds two copies of a message in replaced rooms"),
         (180_048_758_315, "a restore loses a redacted message, and keeps its early edit"),
+        (180_048_830_049, "the homeserver is restored before an older database has read the list"),
+        (180_048_830_969, "a message is erased and expires before the bridge has had its reply"),
+        (180_048_831_442, "a user's own redaction is lost after expiry has dropped the mapping"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }

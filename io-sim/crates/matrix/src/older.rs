@@ -110,14 +110,29 @@ impl Scenario {
                 self.ledger.drafts_before_rebuild = self.ledger.drafts.len();
                 self.ledger.writes.on_older_database();
 
-                let revision = rows.get("bridge/revision").and_then(|it| it.parse().ok());
-                self.ledger.has_copy_of_last_revision =
-                    revision >= self.homeserver.list()["revision"].as_u64();
+                self.ledger.revision_of_copy = revision_in(&rows);
+                self.compare_revisions();
                 self.host.put_back(rows, cluster, &mut self.ledger);
             }
-            Snapshot::Homeserver(database) => self.homeserver.put_back(*database, &mut self.ledger),
+            Snapshot::Homeserver(database) => {
+                self.homeserver.put_back(*database, &mut self.ledger);
+
+                // Each start raises the revision, so this bridge has yet to read the list.
+                if revision_in(&self.host.rows()) == self.ledger.revision_of_copy {
+                    self.compare_revisions();
+                }
+            }
         }
     }
+
+    fn compare_revisions(&mut self) {
+        let listed = self.homeserver.list()["revision"].as_u64();
+        self.ledger.has_copy_of_last_revision = self.ledger.revision_of_copy >= listed;
+    }
+}
+
+fn revision_in(rows: &Rows) -> Option<u64> {
+    rows.get("bridge/revision")?.parse().ok()
 }
 
 #[cfg(test)]
