@@ -114,6 +114,14 @@ impl Devices {
         self.listed.entry(named(call)).and_modify(|device| device.has_lost_claim = true);
     }
 
+    /// Takes the devices of a lost history. A claim's reply has the op of a later read, so a fork may have kept its write.
+    pub(crate) fn doubt_claims_in(&mut self, lost: &Self) {
+        for (name, device) in &mut self.listed {
+            let next_in_lost = lost.listed.get(name).and_then(|it| it.packages.front());
+            device.has_lost_claim |= device.packages.front().is_some_and(|it| Some(it) != next_in_lost);
+        }
+    }
+
     fn apply_removal(&mut self, call: &Call) {
         let (user, id) = named(call);
         self.remove(&user, &id);

@@ -131,6 +131,7 @@ impl Auditor {
         let source = |room| if self.shards.home(room) == forked { kept } else { latest };
         let mut people = source("").clone();
         people.reports.clone_from(&source(REPORTS).reports);
+        people.devices.doubt_claims_in(&latest.devices);
         people.version = latest.version + 1;
         people
     }
