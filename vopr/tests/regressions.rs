@@ -145,6 +145,12 @@ const MIXED_SEEDS: &[(&str, u64, &str)] = &[
     ),
     ("model+devices+recovery", 180_048_760_203, "an old file ends before its new shard has all tables"),
     ("model+bridge+restore", 180_048_762_025, "a database from before a fork is unlinked before its rebuild"),
+    ("model+bridge+restore", 180_048_841_042, "a backup ends between a claim's write and its read"),
+    (
+        "model+bridge+restore",
+        180_048_841_152,
+        "a room's owner takes the bot's level back, and grants it again",
+    ),
 ];
 
 #[test]

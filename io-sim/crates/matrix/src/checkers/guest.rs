@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::Value;
+
 use super::{End, Verdict, require};
 use crate::actions::{ADMIN, LURKER, MATRIX_USERS};
 use crate::homeserver::rooms::{Event, LEVELS, MEMBER};
@@ -12,6 +14,8 @@ use crate::ledger::LOBBY;
 const NAME: &str = "matrix-guest";
 /// Matrix has no conditional write, so the bridge can overwrite a change that is this recent.
 const RACE_MS: u64 = 30;
+/// The field in which the bot records the levels that it has set.
+const REPLACED: &str = "tigerchat.levels";
 
 /// Returns the number of the bot's changes to existing rooms.
 pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
@@ -36,6 +40,15 @@ pub(super) fn check(end: &End<'_>) -> Verdict<u64> {
 
 fn race(earlier: &Event, later: &Event) -> Option<&'static str> {
     (later.stored_at <= earlier.stored_at + RACE_MS).then_some("matrix-state-race")
+}
+
+/// Whether a grant has only put back a level that the room's state still showed as the bot's, which the bot then ends.
+fn regranted(grant: &Event, end: &Event, level: i64) -> Option<&'static str> {
+    let mut records = grant.content[REPLACED].as_object()?.iter();
+    let is_ended = |key: &str, record: &Value| {
+        end.previous[REPLACED][key] == *record && end.content[REPLACED][key].is_null()
+    };
+    records.any(|(key, it)| it["set"] == level && is_ended(key, it)).then_some("matrix-level-regranted")
 }
 
 fn check_members(end: &End<'_>, room: &str) -> Verdict {
@@ -73,7 +86,7 @@ fn check_level(end: &End<'_>, room: &str, user: &str) -> Verdict {
             let verdict = require(NAME, !(0..level(own)).contains(&level(event)), || {
                 format!("{event:?} lowers the level that {} has given {user}", own.id)
             });
-            end.excuse(verdict, || race)?;
+            end.excuse(verdict, || race.or_else(|| regranted(own, event, level(own))))?;
             grant.take_if(|_| race.is_some());
         }
     }
