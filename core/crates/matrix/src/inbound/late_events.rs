@@ -134,6 +134,8 @@ async fn read_backward(
         earlier.is_cut_short = count >= REACH_MAX && page.end.is_some();
         position = page.end.filter(|_| !has_left_link && !is_enough && !earlier.is_cut_short);
     }
+
+    search_schedule::note_success(cx);
     Ok(earlier)
 }
 

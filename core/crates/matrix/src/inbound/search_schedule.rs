@@ -96,7 +96,6 @@ pub(super) fn begin_routine(cx: &Context) -> Reach {
 pub(super) fn finish(cx: &Context, outcome: &Outcome<'_>) {
     let unsettled = stored(cx).get(UNSETTLED);
     let mut schedule = cx.link.search_schedule.borrow_mut();
-    schedule.failures = 0;
 
     // The first search after a pause may itself start the homeserver's fetch.
     let is_overdue = matches!(unsettled, Some(Unsettled::Unknown));
@@ -131,6 +130,11 @@ pub(super) fn skip(cx: &Context) {
 pub(crate) fn after_restore(cx: &Context) {
     stored(cx).put(UNSETTLED, &Unsettled::Unknown);
     search_soon(&cx.link);
+}
+
+/// Only failures in a row pause the searches.
+pub(super) fn note_success(cx: &Context) {
+    cx.link.search_schedule.borrow_mut().failures = 0;
 }
 
 /// Counts the failure of a search that the link must wait for. A routine search is then due again.
