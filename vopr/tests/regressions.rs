@@ -218,6 +218,8 @@ fn matrix_seeds_that_once_failed_pass() {
         (180_048_830_049, "the homeserver is restored before an older database has read the list"),
         (180_048_830_969, "a message is erased and expires before the bridge has had its reply"),
         (180_048_831_442, "a user's own redaction is lost after expiry has dropped the mapping"),
+        (180_048_842_358, "new entries expire while the bridge looks for its position after a restore"),
+        (180_048_842_819, "a search succeeds at a start, between failed ones"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }

@@ -38,8 +38,10 @@ pub(crate) struct Writes {
     pub(crate) gaps: [Vec<Range<u64>>; 3],
     /// By room, the highest first entry that the bridge had been told of at the last fork.
     pub(crate) first_at_fork: [u64; 3],
-    /// By room, the first entry when the bridge first read it after the last fork, with its present database.
+    /// By room, the first entry when the bridge first read a page after the last fork, with its present database.
     pub(crate) first_after_fork: [Option<u64>; 3],
+    /// By room, whether it has. Until then it only looks for its position, and begins again after a crash.
+    has_read_page: [bool; 3],
     /// By room, the first entry when a rebuild of the database has last found that entries had expired.
     pub(crate) first_at_rebuild: [Option<u64>; 3],
     /// By room, the highest first entry that the bridge has been told of.
@@ -65,11 +67,13 @@ impl Writes {
         self.forked_at.push(now);
         self.first_at_fork = self.first;
         self.first_after_fork = [None; 3];
+        self.has_read_page = [false; 3];
     }
 
     /// The database may have a position in a lost history, so the bridge meets the fork again.
     pub(crate) fn on_older_database(&mut self) {
         self.first_after_fork = [None; 3];
+        self.has_read_page = [false; 3];
     }
 
     /// The bridge is rebuilding this room's link.
@@ -111,8 +115,9 @@ impl Writes {
         let first = number(if is_gone { &reply["error"]["seq"] } else { &reply["history"]["first"] });
 
         self.first[room] = self.first[room].max(first);
-        if self.forks() > 0 && first > 0 {
-            self.first_after_fork[room].get_or_insert(first);
+        if self.forks() > 0 && first > 0 && !self.has_read_page[room] {
+            self.first_after_fork[room] = Some(first);
+            self.has_read_page[room] = query["limit"] != 1;
         }
 
         // With a limit of one, it only looks an entry up. After a fork, that is also how it finds its position.

@@ -78,8 +78,8 @@ async fn rewind(cx: &Context, lost: u64) -> Result {
         page.messages.last().map_or((earliest, String::new()), |it| (it.seq + 1, it.chain.clone()))
     };
 
-    // The expired entries before the position may be new since the fork, so a rebuild must meet a gap.
-    let is_doubted = chain.is_empty() && next > 1 && cx.record().recovery.is_database_behind;
+    // The expired entries before the position may be new since the fork, so the link must meet a gap.
+    let is_doubted = chain.is_empty() && next > 1;
     let next = if is_doubted { next - 1 } else { next };
     cx.update(|it| (it.next, it.chain) = (next, chain));
     change_tag(cx);
