@@ -100,7 +100,9 @@ impl Execution {
         // The reply to a claim has the op of a later read.
         let is_only_claim = call.method == "key_package_claim" && !follows_unknown;
         let has_index = result.get("index").is_none() || result.number("index") == u64::from(self.index);
-        let has_position = result.number("op") == self.result.number("op") && has_index;
+        // Two attempts to open a room can be in one op, with a message between them.
+        let has_head = call.method != "room_open" || result.number("head") == self.result.number("head");
+        let has_position = result.number("op") == self.result.number("op") && has_index && has_head;
         (has_position || is_only_claim) && call.is_same(&self.ticket.call)
     }
 }
