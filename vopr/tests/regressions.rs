@@ -146,6 +146,7 @@ const MIXED_SEEDS: &[(&str, u64, &str)] = &[
     ("model+devices+recovery", 180_048_760_203, "an old file ends before its new shard has all tables"),
     ("model+bridge+restore", 180_048_762_025, "a database from before a fork is unlinked before its rebuild"),
     ("model+split+recovery", 180_048_847_101, "one op opens a room twice, with a message in between"),
+    ("bridge+promotion", 180_048_848_076, "a fork between two rebuilds brings expired entries back"),
     ("model+bridge+restore", 180_048_841_042, "a backup ends between a claim's write and its read"),
     (
         "model+bridge+restore",

@@ -42,7 +42,7 @@ pub(crate) struct Writes {
     pub(crate) first_after_fork: [Option<u64>; 3],
     /// By room, whether it has. Until then it only looks for its position, and begins again after a crash.
     has_read_page: [bool; 3],
-    /// By room, the first entry when a rebuild of the database has last found that entries had expired.
+    /// By room, the highest first entry at which a rebuild of the database has found that entries had expired.
     pub(crate) first_at_rebuild: [Option<u64>; 3],
     /// By room, the highest first entry that the bridge has been told of.
     pub(crate) first: [u64; 3],
@@ -79,7 +79,9 @@ impl Writes {
     /// The bridge is rebuilding this room's link.
     pub(crate) fn note_rebuild(&mut self, room: &Value) {
         let room = ROOMS.iter().position(|it| room == *it).expect("there is no other room");
-        self.first_at_rebuild[room] = self.gaps[room].last().map(|it| it.end);
+        let first = self.gaps[room].last().map(|it| it.end);
+        // A fork moves the first entry back, but what an earlier rebuild has passed over stays handled.
+        self.first_at_rebuild[room] = self.first_at_rebuild[room].max(first);
     }
 
     /// Takes any command, with its reply or with null.
