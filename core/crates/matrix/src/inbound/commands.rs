@@ -189,12 +189,14 @@ async fn map_expired(cx: &Context, event: &Event, mapping: Option<Mapping>, comm
     let is_unread = seq < first && cx.mapping_of(&event.id).is_none();
 
     // A mapped event is not carried again, so a failure must come before the mapping.
-    if is_unread && find_entry(cx, first, is_erasure).await?.is_some() {
+    let is_erased = is_unread && find_entry(cx, first, is_erasure).await?.is_some();
+    if is_erased {
         redactions::redact(cx, event.room(), &event.id, &event.sender).await?;
     }
     done(cx, event, mapping, seq, chain);
 
     if is_unread {
+        cx.retire(seq, is_erased);
         expiry::return_to(cx, seq);
         gaps::note(cx, first);
     }

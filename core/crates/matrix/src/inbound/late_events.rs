@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 use super::queue;
 use super::search_schedule::{self, Outcome, REACH_MAX, REACH_MIN, Reach};
-use crate::failure::{Result, unless_refused};
+use crate::failure::Result;
 use crate::links::Context;
 use crate::matrix::Timeline;
 use crate::matrix::event::Event;
@@ -44,25 +44,15 @@ pub(crate) async fn find_recent(cx: &Context) -> Result<Vec<Event>> {
     let position = cx.record().token.clone();
     let reach = Reach { events: REACH_MIN, back_to: None };
     let earlier = read_backward(cx, position, reach, BTreeSet::new()).await?;
+    search_schedule::note_success(cx);
     Ok(select(cx, &earlier, &Timeline::default()).into_iter().map(|it| it.event).collect())
 }
 
-/// Returns the events before a position or the room's end, oldest first. There are none if the homeserver refuses, or fails too often.
+/// Returns as many events before a position as a search may read, oldest first.
 pub(super) async fn read_before(cx: &Context, position: Option<String>) -> Result<Vec<Event>> {
-    let read = async {
-        let end = match position {
-            None => cx.timeline(&cx.matrix_room(), None, true).await?.start,
-            position => position,
-        };
-        let reach = Reach { events: REACH_MAX, back_to: None };
-        let earlier = read_backward(cx, end, reach, BTreeSet::new()).await?;
-        Ok(earlier.newest_first.into_iter().rev().collect())
-    };
-
-    match unless_refused(read.await) {
-        Err(_) if search_schedule::has_failed_too_often(cx) => Ok(Vec::new()),
-        events => Ok(events?.unwrap_or_default()),
-    }
+    let reach = Reach { events: REACH_MAX, back_to: None };
+    let earlier = read_backward(cx, position, reach, BTreeSet::new()).await?;
+    Ok(earlier.newest_first.into_iter().rev().collect())
 }
 
 /// Returns the late events to handle with a page that has just been read, oldest first.
@@ -92,6 +82,7 @@ pub(super) async fn find(cx: &Context, page: &Timeline) -> Result<Vec<LateEvent>
         }
         Err(failure) => return Err(failure),
     };
+    search_schedule::note_success(cx);
 
     redact_returned(cx, earlier.newest_first.iter().filter(|it| index_in(page, it).is_none())).await?;
 
@@ -134,8 +125,6 @@ async fn read_backward(
         earlier.is_cut_short = count >= REACH_MAX && page.end.is_some();
         position = page.end.filter(|_| !has_left_link && !is_enough && !earlier.is_cut_short);
     }
-
-    search_schedule::note_success(cx);
     Ok(earlier)
 }
 

@@ -4,8 +4,8 @@
 
 use alloc::vec::Vec;
 
-use super::{late_events, queue};
-use crate::failure::Result;
+use super::{late_events, queue, search_schedule};
+use crate::failure::{Result, unless_refused};
 use crate::links::Context;
 use crate::links::mappings::SEEN_FOR;
 use crate::matrix::event::Event;
@@ -22,7 +22,7 @@ pub(crate) async fn handle_returned(cx: &Context) -> Result {
             adopt_or_redact(cx, event).await?;
         } else if unmatched::awaits(cx, event) {
             join(cx, event).await?;
-        } else if events::may_have_expired(cx, event) && queue::position(cx, &event.id).is_none() {
+        } else if events::may_have_expired(cx, event) && is_unknown(cx, event) {
             unplaced::note_late(cx, event).await?;
             cx.mark_seen(&event.id);
         }
@@ -53,15 +53,32 @@ async fn candidates(cx: &Context) -> Result<Vec<Event>> {
         return Ok(Vec::new());
     }
 
+    // A homeserver that cannot read backward must not keep a link from ending.
+    match unless_refused(read_candidates(cx).await) {
+        Ok(events) => {
+            search_schedule::note_success(cx);
+            Ok(events.unwrap_or_default())
+        }
+        Err(_) if search_schedule::has_failed_too_often(cx) => Ok(Vec::new()),
+        Err(failure) => Err(failure),
+    }
+}
+
+async fn read_candidates(cx: &Context) -> Result<Vec<Event>> {
     let position = cx.record().token.clone();
     let mut events = late_events::read_before(cx, position).await?;
 
     // After the position, an unknown event of the bridge is in flight or a stray.
-    let latest = late_events::read_before(cx, None).await?;
+    let end = cx.timeline(&cx.matrix_room(), None, true).await?.start;
+    let latest = late_events::read_before(cx, end).await?;
     events.extend(latest.into_iter().filter(|it| !cx.names.is_ours(&it.sender)));
 
     events.retain(|it| it.is_content() && !is_outdated(cx, it));
     Ok(events)
+}
+
+fn is_unknown(cx: &Context, event: &Event) -> bool {
+    cx.mapping_of(&event.id).is_none() && queue::position(cx, &event.id).is_none()
 }
 
 async fn adopt_or_redact(cx: &Context, event: &Event) -> Result {

@@ -60,13 +60,13 @@ pub(crate) async fn step(cx: &Context) -> Result<Next> {
             unless_refused(sending::resolve(cx).await)?;
             // If the event in flight arrives later, it must count as a stray: the mappings are redacted only once.
             cx.update(|it| it.sending = None);
-            stalled::redact_with_room(cx).await?;
             announce(cx, "has been deleted").await?;
             Ending::Redacting
         }
         Some(Ending::Redacting) if redact_last(cx).await? => return Ok(Next::Continue),
         Some(Ending::Redacting) => {
             unplaced::redact_with_room(cx).await?;
+            stalled::redact_with_room(cx).await?;
             let is_created = cx.record().is_created;
             leave(cx, is_created).await?;
             Ending::Left
