@@ -42,8 +42,9 @@ pub(crate) struct Absences {
     /// The room's first entry and its head, as the device was last sent them.
     first: u64,
     head: u64,
-    /// The device's uploads since the last fork, by version.
+    /// The device's unanswered uploads since the last fork, by version.
     uploads: BTreeMap<u64, Value>,
+    last_version: u64,
     /// An older store has given an upload the version of one that was still in flight. The server takes only the first.
     pub(crate) has_reused_version: bool,
 }
@@ -81,9 +82,16 @@ impl Absences {
     /// Takes the parameters of `device_set`. Only the first version is repeated as a matter of course.
     pub(crate) fn on_upload(&mut self, upload: &Value) {
         let version = number(&upload["version"]);
+        self.last_version = version;
+
         let earlier = self.uploads.insert(version, upload.clone());
         let is_other = |it: Value| it["device"] == upload["device"] && it != *upload;
         self.has_reused_version |= version > 1 && earlier.is_some_and(is_other);
+    }
+
+    /// A device has one upload at a time.
+    pub(crate) fn on_upload_answered(&mut self) {
+        self.uploads.remove(&self.last_version);
     }
 
     /// Takes the result of `room_info` or `history`.

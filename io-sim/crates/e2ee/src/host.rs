@@ -217,6 +217,8 @@ impl<C: Crypto> Host<C> {
                 .expect("it is a reply");
             if name == "room_info" || name == "history" {
                 self.absences.on_bounds(result, &self.store);
+            } else if name == "device_set" {
+                self.absences.on_upload_answered();
             }
             let outcome = if name == "error" {
                 Err(serde_json::from_value(result.clone()).expect("it is an error"))

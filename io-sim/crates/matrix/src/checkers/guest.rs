@@ -78,15 +78,22 @@ fn check_level(end: &End<'_>, room: &str, user: &str) -> Verdict {
     let events = end.run.homeserver.rooms.of(room).filter(|it| it.kind == LEVELS);
 
     let mut grant: Option<&Event> = None;
+    let mut set_by_bot = None;
     for event in events.filter(|it| it.content["users"][user] != it.previous["users"][user]) {
         if event.sender != names().bot() {
             grant = Some(event);
-        } else if let Some(own) = grant {
+            continue;
+        }
+
+        let earlier = set_by_bot.replace(level(event));
+        if let Some(own) = grant {
             let race = race(own, event);
             let verdict = require(NAME, !(0..level(own)).contains(&level(event)), || {
                 format!("{event:?} lowers the level that {} has given {user}", own.id)
             });
-            end.excuse(verdict, || race.or_else(|| regranted(own, event, level(own))))?;
+            end.excuse(verdict, || {
+                race.or_else(|| regranted(own, event, earlier.filter(|it| *it == level(own))?))
+            })?;
             grant.take_if(|_| race.is_some());
         }
     }

@@ -42,7 +42,7 @@ fn searches_have_settled(script: &mut Script, _: &mut dyn Network) -> bool {
     script.run.ledger.now > script.step_began_at + 2 * script.run.host.timing.compare
 }
 
-fn searches_time_out<const IS_ON: bool>(script: &mut Script, _: &mut dyn Network) -> bool {
+pub(super) fn searches_time_out<const IS_ON: bool>(script: &mut Script, _: &mut dyn Network) -> bool {
     script.run.homeserver.is_fetch_stalled = IS_ON;
     true
 }

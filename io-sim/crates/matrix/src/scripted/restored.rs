@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::endings::the_room_is_deleted;
 use super::expired::earlier_entries_expire;
-use super::gaps::the_gap_can_be_filled;
+use super::gaps::{searches_time_out, the_gap_can_be_filled};
 use super::{
     SENDER, Script, Step, a_kick_needs_the_level, check, last_message_has_crossed, sender_joins_and_writes,
     the_database_is_lost, the_link_is_blocked,
@@ -155,6 +155,27 @@ fn the_deletion_of_a_room_redacts_an_event_of_a_ghost_that_has_just_returned() {
         the_first_event_is_visible::<false>,
     ];
     check(|seed, _| begin_without_first(seed, STEPS));
+}
+
+#[test]
+fn a_rebuilt_link_ends_although_its_searches_fail() {
+    fn the_link_has_ended(script: &mut Script, _: &mut dyn Network) -> bool {
+        let room = &first_event(script).room;
+        script.run.host.link_records().values().all(|it| it["matrix_rooms"][0] != **room)
+    }
+
+    const STEPS: &[Step] = &[
+        a_chat_user_writes,
+        events_have_crossed::<1>,
+        the_database_is_lost,
+        time_passes,
+        searches_time_out::<true>,
+        the_room_is_deleted,
+        the_first_event_is_visible::<false>,
+        the_link_has_ended,
+        searches_time_out::<false>,
+    ];
+    check(|seed, _| Script::begin(seed, STEPS));
 }
 
 #[test]
