@@ -80,13 +80,21 @@ pub(crate) async fn recognize(cx: &Context, entry: &Entry) -> Result {
     Ok(())
 }
 
-/// Repeats the redaction of a reaction, if both the database and the homeserver may have lost it.
+/// Repeats the redaction of a reaction, if the homeserver may have lost it before the database had recorded it.
 async fn redact_withdrawn(cx: &Context, withdrawal: &Entry, key: Key) -> Result {
     let reaction = reaction_of(&withdrawal.author, withdrawal.body()["emoji"].as_str().unwrap_or_default());
-    match cx.live_reaction(withdrawal.parent, reaction) {
-        Some(seq) if seq < withdrawal.seq && !has_intent(cx, key) => erasures::redact(cx, seq).await,
-        _ => Ok(()),
+    let live = cx.live_reaction(withdrawal.parent, reaction).filter(|seq| *seq < withdrawal.seq);
+    let Some(seq) = live else { return Ok(()) };
+
+    // The other task completes an intent only if the homeserver still has the redaction.
+    if let Some(mapping) = cx.mapping(seq).filter(|_| has_intent(cx, key)) {
+        let event = cx.event(&cx.room_of(&mapping), &mapping.event).await?;
+        if event.is_none_or(|it| it.redacted_by().is_some()) {
+            cx.retire(seq, true);
+            return Ok(());
+        }
     }
+    erasures::redact(cx, seq).await
 }
 
 pub(crate) fn has_intent(cx: &Context, key: Key) -> bool {
