@@ -259,15 +259,8 @@ impl Auditor {
     ) -> Verdict {
         let mut refusals = request::refusals(call, setup);
         let stream = self.streams.get_mut(&call.client).expect("it has logged in");
-        let mut subscription = stream.subscriptions.get(call.room()).copied();
+        let subscription = stream.subscription_for(call, outcome);
         stream.offered = None;
-
-        // The edge checks a signal's subscription on arrival, and may end that while it asks the shard for the user's rights.
-        let has_passed_check = !outcome.as_ref().is_err_and(|error| error["name"] == "not_subscribed");
-        if call.method == "signal" && has_passed_check {
-            subscription = subscription.or(stream.subscription_at_call);
-        }
-
         require!(outcome.is_err() || !call.login.token.is_expired_at(when.earliest), "its token had expired");
         if !refusals.is_certain() {
             check_connection(call, subscription.is_some(), when, &mut refusals);

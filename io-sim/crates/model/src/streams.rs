@@ -89,6 +89,18 @@ impl Stream {
         Self { login, ..Self::default() }
     }
 
+    /// The subscription by which the edge has answered a call. It checks that of a signal on arrival, and may end it while it
+    /// asks the shard for the user's rights.
+    pub(crate) fn subscription_for(
+        &self,
+        call: &Call,
+        outcome: &Result<Value, Value>,
+    ) -> Option<Subscription> {
+        let has_passed_check = !outcome.as_ref().is_err_and(|error| error["name"] == "not_subscribed");
+        let earlier = self.subscription_at_call.filter(|_| call.method == "signal" && has_passed_check);
+        self.subscriptions.get(call.room()).copied().or(earlier)
+    }
+
     pub(crate) fn subscribed(&mut self, call: &Call, since: u64, result: &Value) {
         let (epoch, next, thread) = (result.number("epoch"), result.number("next"), call.number("thread"));
         let wants_presence = call.text("presence") != "none";
