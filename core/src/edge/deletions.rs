@@ -57,6 +57,8 @@ struct Job {
     kept: String,
     /// The affected rooms of the current page that the result has already.
     listed: Vec<(String, RoomEffects)>,
+    /// The shard whose last page is being removed. It gets its note afterwards, because a fork takes that for complete.
+    completes: Option<ShardId>,
     stage: Stage,
     /// That of the step's reads and writes, and the stage's end.
     number: u64,
@@ -178,6 +180,7 @@ impl Deleter<'_> {
                     state,
                     kept,
                     listed: Vec::new(),
+                    completes: None,
                     stage,
                     number: 0,
                     due,
@@ -235,6 +238,8 @@ impl Deleter<'_> {
             // Until this edge has learned of the upgrade, it would list no room and withdraw no quote.
             return self.keep(job, Stage::Waiting, PAUSE);
         }
+
+        job.completes = None;
         if let Some(pending) = self.list_affected(&job, items.clone()) {
             let same_page = (pending > 0).then_some((job.state.place, 0));
             return self.await_removals(job, pending, same_page);
@@ -255,9 +260,7 @@ impl Deleter<'_> {
 
         // After a fork, the note shows whether this shard or the first one has lost the deletion.
         let is_last_page = next.is_some() && end.shard != job.state.place.shard;
-        if is_last_page && shard != job.home && head.thread[1] > 0 {
-            if self.note(shard, &job) { pending += 1 } else { next = None }
-        }
+        job.completes = (is_last_page && shard != job.home && head.thread[1] > 0).then_some(shard);
         if next.is_some() && end.shard >= job.state.shards {
             match self.withdraw_quotes(&job) {
                 Some(count) => pending += count,
@@ -418,6 +421,10 @@ impl Deleter<'_> {
     fn await_removals(&mut self, mut job: Job, pending: u32, next: Option<(Place, u8)>) {
         match next {
             _ if pending > 0 => self.keep(job, Stage::Removing { pending, next }, STALLED),
+            Some(_) if job.completes.is_some() => {
+                let is_sent = job.completes.take().is_some_and(|shard| self.note(shard, &job));
+                self.await_removals(job, is_sent.into(), next.filter(|_| is_sent));
+            }
             Some((place, percent)) => {
                 job.state.advance(place, percent);
                 self.store(job);
