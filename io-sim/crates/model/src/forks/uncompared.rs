@@ -81,7 +81,8 @@ impl Uncompared {
         }
 
         // The room's shard may have kept its copy of a block that the first shard has lost.
-        if call.method == "reactions" || (call.method == "history" && call.is_set("current")) {
+        let is_current = call.is_set("current") || call.members["replies"] == false;
+        if call.method == "reactions" || (call.method == "history" && is_current) {
             return self.lost_blocks.iter().any(|(blocker, _)| blocker == call.user());
         }
 
