@@ -119,6 +119,12 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_048_816_300, "an older store repeats the version of an upload that is still in flight"),
     (180_048_818_195, "a frame is replayed to a mirror, and again when that has become a member"),
     (180_048_819_160, "a subscription ends while the shard checks its signal"),
+    (
+        180_048_900_235,
+        "a shard refuses a deletion's last erasure, and the first shard then loses the deletion",
+    ),
+    (180_048_900_545, "a page without replies hides the reaction of a user whose lost block has returned"),
+    (180_048_900_765, "a link is repeated after its device has been revoked"),
 ];
 
 #[test]

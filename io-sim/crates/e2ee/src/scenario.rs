@@ -457,9 +457,9 @@ impl<S: Suite> Scenario<S> {
             }
             (Some(Command::Send(_)), Err(error)) if self.ledger.excuses_unsent(host, &error) => {}
             (Some(Command::Link(_)), Ok(_)) => self.count("links"),
-            // A crash has repeated the command after the revocation.
+            // A crash has repeated the command after the revocation. The server refuses it if the device has not heard of that.
             (Some(Command::Link(_)), Err(error))
-                if has_revoked && error.code == Cause::LinkCodeInvalid as u32 => {}
+                if has_revoked && (error.is(Cause::LinkCodeInvalid) || error.name == "forbidden") => {}
             (Some(Command::Export(_)), Ok(Value::String(archive))) if self.phase == Phase::Actions => {
                 let newest = self
                     .hosts
