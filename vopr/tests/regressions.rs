@@ -37,6 +37,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_026_001_002, "a dead replica keeps the shard at a release without `around_unread`"),
         (180_048_104_451, "a device flushes its backup just after its user has returned to a room"),
         (180_048_819_174, "a deleted user's title of a global room was set again by another"),
+        (180_048_921_190, "an outage leaves dozens of executions of two calls in one round"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }

@@ -138,7 +138,7 @@ impl Auditor {
         for shard in touched {
             let start = self.shards.get(shard).latest();
             let own = writes().filter(|(call, answer, _)| self.shard_of(setup, call, answer) == shard);
-            let own = Vec::from_iter(own.map(|(call, answer, is_late)| Write {
+            let mut own = Vec::from_iter(own.map(|(call, answer, is_late)| Write {
                 setup,
                 call,
                 answer,
@@ -148,6 +148,13 @@ impl Auditor {
                 tenant: self.shards.latest(),
                 earlier: is_late.then(|| self.shards.get(self.shards.home(call.room()))),
             }));
+
+            // An outage can leave dozens of executions, and after a wrong first choice the search would try all their orders.
+            if own.iter().any(|it| it.earlier.is_some()) {
+                own.sort_by_key(|it| {
+                    it.answer.outcome.as_ref().ok().map(|it| [it.number("op"), it.number("index")])
+                });
+            }
             let states = order(start, 0, &own)?;
             self.shards.extend(shard, states);
         }
