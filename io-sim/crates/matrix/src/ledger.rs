@@ -57,6 +57,7 @@ pub(crate) struct Ledger {
     pub(crate) reports: Vec<Report>,
     /// The number of drafts when the bridge's database was put back, or zero.
     pub(crate) drafts_before_rebuild: usize,
+    pub(crate) copy_put_back_at: u64,
     pub(crate) revision_of_copy: Option<u64>,
     /// The homeserver's list has not shown that database as older.
     pub(crate) has_copy_of_last_revision: bool,
@@ -85,6 +86,7 @@ impl Ledger {
             added_to_lobby: BTreeMap::new(),
             reports: Vec::new(),
             drafts_before_rebuild: 0,
+            copy_put_back_at: 0,
             revision_of_copy: None,
             has_copy_of_last_revision: false,
             writes: Writes::default(),

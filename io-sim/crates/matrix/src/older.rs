@@ -108,6 +108,7 @@ impl Scenario {
         match snapshot {
             Snapshot::Bridge(rows) => {
                 self.ledger.drafts_before_rebuild = self.ledger.drafts.len();
+                self.ledger.copy_put_back_at = self.ledger.now;
                 self.ledger.writes.on_older_database();
 
                 self.ledger.revision_of_copy = revision_in(&rows);

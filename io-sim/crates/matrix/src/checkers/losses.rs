@@ -191,11 +191,26 @@ impl End<'_> {
             && self.gap(at).is_some()
     }
 
+    /// Whether a command from before an older database was committed only after that, and the bridge has erased its entry.
+    fn has_erased_late_entry(&self, at: usize) -> bool {
+        let ledger = &self.run.ledger;
+        let [(_, first, Some(now)), _] = self.copies[at].entries[..] else { return false };
+        let committed_at = (number(&first["time"]) / 1_000_000).saturating_sub(EPOCH_MS);
+
+        ledger.drafts[at].is_from_matrix
+            && at < ledger.drafts_before_rebuild
+            && committed_at >= ledger.copy_put_back_at
+            && now["erased"] == true
+    }
+
     /// Why a draft may be in Matrix twice.
     pub(super) fn repetition(&self, at: usize) -> Option<&'static str> {
         let copies = &self.copies[at];
         if self.has_expired_unrecorded(at) {
             return Some("matrix-expired-unrecorded");
+        }
+        if self.has_erased_late_entry(at) {
+            return Some("matrix-late-entry-erased");
         }
 
         let lost = copies.events.iter().filter(|it| it.is_visible() && self.shows_lost_attempt(at, it));
