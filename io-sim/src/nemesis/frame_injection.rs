@@ -71,7 +71,7 @@ struct Replay {
     recorded_in: Option<Life>,
 }
 
-/// A mirror has a record of frames of its own, and ignores most. So it begins anew when it becomes a member.
+/// A mirror ignores most frames, and records them separately. So a frame counts once more after the mirror has become a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Life {
     of_process: u64,

@@ -77,7 +77,7 @@ pub(super) async fn read_ahead(cx: &Context) -> Result {
     }
 }
 
-/// A removal reaches only the events that the link knows.
+/// Searches at intervals, because a removal reaches only the events that the link knows.
 async fn look_for_returned(cx: &Context) -> Result {
     if cx.now() < cx.link.late_redactions.borrow().looks_at {
         return Ok(());

@@ -1,6 +1,6 @@
 //! The events that a restored homeserver fetches again, on a link that is blocked or ending and so does not advance in its timeline.
 //!
-//! Invariant: nothing crosses here. The events only become known, so that erasures and deletions reach them.
+//! Invariant: no message is copied here. An event is recorded so that later removals reach it, or is redacted.
 
 use alloc::vec::Vec;
 
@@ -14,6 +14,7 @@ use crate::owed::redactions;
 use crate::recovery::resumption::is_outdated;
 use crate::recovery::{anchors, events, returned, unmatched, unplaced};
 
+/// Gives each returned event its mapping, or lists it by sender. It redacts second copies, and events of erased entries.
 pub(crate) async fn handle_returned(cx: &Context) -> Result {
     unmatched::drop_expired(cx);
 
@@ -30,7 +31,8 @@ pub(crate) async fn handle_returned(cx: &Context) -> Result {
     Ok(())
 }
 
-/// An existing Matrix room keeps what its own users have written, unless that has been erased.
+/// Redacts the returned events of a deleted room. An existing Matrix room keeps what its own users have written, unless that
+/// has been erased.
 pub(crate) async fn redact_with_room(cx: &Context) -> Result {
     for event in candidates(cx).await?.iter().filter(|it| !cx.has_seen(&it.id)) {
         let has_crossed = unmatched::awaits(cx, event) || events::may_have_expired(cx, event);
