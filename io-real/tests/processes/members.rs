@@ -146,13 +146,19 @@ fn h23_an_older_state_of_a_data_file_in_its_place_is_refused_while_the_shard_ser
     let (file, peers, earlier) = (shard.file(backup), shard.peers(), shard.folder.join("earlier"));
     shard.replicas[backup] = None;
     std::fs::copy(&file, &earlier).unwrap();
-    shard.begin(backup);
-    // Make this replica necessary for a quorum.
-    let other = shard.roles().iter().find(|(id, role)| role == "voter" && *id != backup).expect("of three").0;
+
+    // Make this replica necessary for a quorum, so that its peer learns of each start.
+    let other = (0..3).find(|id| *id != backup).expect("of three");
     shard.replicas[other] = None;
-    (0..5).for_each(|_| publish(&mut shard));
+
+    // The earlier file catches up with one start, and then passes if the restarted `other` answers first.
+    for _ in 0..2 {
+        shard.begin(backup);
+        (0..5).for_each(|_| publish(&mut shard));
+        shard.replicas[backup] = None;
+    }
+
     shard.begin(other);
-    shard.replicas[backup] = None;
     std::fs::copy(&earlier, &file).unwrap();
     assert_refused(&mut shard, &file, &peers, "17013 file_older");
 }
