@@ -278,7 +278,14 @@ fn with_splits(restore: &Change, old: &Directory) -> Result<Change, Refusal> {
     (new.tenants, new.splitting.done, new.highest_shard) =
         (old.tenants.clone(), old.splitting.done.clone(), old.highest_shard);
     new.tenants.iter_mut().for_each(|it| (it.since, it.is_ready) = (1, false));
-    new.splitting.done.all.iter_mut().for_each(|it| it.forks = 0);
+
+    // The new cluster has no forks, so each split must itself say which ops both of its sides still have.
+    for split in &mut new.splitting.done.all {
+        let of_source = old.forks_of(split.from).into_iter().skip(split.forks as usize);
+        let later_forks = of_source.chain(old.forks_of(split.to));
+        split.op = later_forks.map(|plan| plan.fork.op).fold(split.op, u64::min);
+        split.forks = 0;
+    }
     Ok(Change::Snapshot { state: new.to_bytes(), compactions: 0, dropped: Vec::new() })
 }
 

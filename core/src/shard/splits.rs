@@ -77,7 +77,8 @@ pub struct Split {
     pub to: ShardId,
     /// The source's buckets between these two move.
     pub span: (u16, u16),
-    /// The op of the fence, which is the last that both logs have. Zero until it is known.
+    /// The op of the fence, which is the last that both logs have. Zero until it is known. A restore lowers it to the op of
+    /// any later fork of either side.
     pub op: u64,
     /// The number of the source's forks before it.
     pub(crate) forks: u32,

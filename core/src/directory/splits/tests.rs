@@ -73,6 +73,21 @@ fn a_tenant_grows_from_one_shard_to_256_and_is_restored_with_them() {
 }
 
 #[test]
+fn a_restored_split_ends_at_a_later_fork_of_either_side() {
+    for (forked, shared_op) in [(None, 9), (Some(ShardId(1)), 0), (Some(ShardId(2)), 0)] {
+        let mut state = one_shard();
+        split(&mut state, SplitPart::Half(ShardId(1))).unwrap();
+        if let Some(shard) = forked {
+            recover(&mut state.0, shard, 1);
+        }
+
+        let mut restored = Directory::default();
+        restored.apply(&founding(&["", "", ""], 1).restoring(&state.0).unwrap()).unwrap();
+        assert_eq!(restored.splits()[0].op, shared_op, "{forked:?}");
+    }
+}
+
+#[test]
 fn single_buckets_move_while_the_ranges_fit_in_a_title() {
     let mut state = one_shard();
     split(&mut state, SplitPart::Half(ShardId(1))).unwrap();
