@@ -126,6 +126,12 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     ),
     (180_048_900_545, "a page without replies hides the reaction of a user whose lost block has returned"),
     (180_048_900_765, "a link is repeated after its device has been revoked"),
+    (180_048_920_435, "a split's new shard forks before the split, and the cluster is restored"),
+    (180_048_907_491, "a copy of a lost ciphertext has the basis of a later ban"),
+    (180_048_921_605, "a mirror fetches a lost history after the others' files were kept aside"),
+    (180_048_906_635, "a mirror's node does not know of the other mirrors yet"),
+    (180_048_909_175, "an edge reads a room's recipients from both shards of a split"),
+    (180_048_910_320, "a deletion expects a fork, but the recovery is refused"),
 ];
 
 #[test]

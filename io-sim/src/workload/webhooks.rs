@@ -279,9 +279,10 @@ impl World<'_> {
         let (op, at) = *self.webhooks().feeds.entry(feed).or_insert((0, now));
         // Within a turn, an attempt may precede the feed's events.
         let fed = if at < now { op } else { 0 };
-        let subject = (edge, delivery.tenant, room.clone());
+        let subject =
+            offline::Subject { edge, shard: event.shard, tenant: delivery.tenant, room: room.clone() };
         // Only a message always follows a read of its sender's current backlog.
-        let known = self.webhooks().offline.known_op(&subject, cluster, event.shard);
+        let known = self.webhooks().offline.known_op(&subject, cluster);
         let fed = if event.kind == KIND_MESSAGE { fed.max(known) } else { fed };
 
         let lists = self.webhooks().offline.lists(&subject, position, &event.author);

@@ -506,6 +506,9 @@ impl<S: Suite> Scenario<S> {
             self.ledger.on_erasure(number(&write["erase"]["seq"]));
         } else if write["as"].is_string() && reply["error"].is_null() {
             self.count("hostile entries");
+            if write["publish"].is_object() {
+                self.ledger.on_planted(&reply["publish"]);
+            }
         }
     }
 

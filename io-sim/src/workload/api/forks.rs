@@ -218,6 +218,11 @@ impl World<'_> {
     /// What `reconcile --dry-run` would report.
     fn is_compared(&mut self, tenant: TenantId) -> bool {
         let directory = self.cluster.seen.directory.clone();
+        // A recovery that was refused leaves nothing to compare.
+        if directory.lineage().forks().is_empty() && !directory.has_restored_shards() {
+            return true;
+        }
+
         let cluster = directory.lineage().cluster(self.config.cluster);
         let now = wall(self.now).0;
 

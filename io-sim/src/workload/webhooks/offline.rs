@@ -23,8 +23,15 @@ use crate::world::network::Place;
 const BLOCKS: u8 = 21;
 pub(super) const RECIPIENTS: u8 = 25;
 
-/// An edge's place and life, and a room.
-type Subject = ((Place, u64), TenantId, String);
+/// A sender and a room. During a split, an edge can send for both shards.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Subject {
+    /// The edge's place and life.
+    pub(super) edge: (Place, u64),
+    pub(super) shard: u32,
+    pub(super) tenant: TenantId,
+    pub(super) room: String,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct OfflineReads {
@@ -39,8 +46,8 @@ pub(super) struct OfflineReads {
 
 #[derive(Debug)]
 struct Read {
-    /// The shard, and the id of the question.
-    id: (u32, u128),
+    /// The id of the question.
+    id: u128,
     /// The cluster id that the sender saw, and an op up to which it knew the room's entries.
     cluster: ClusterId,
     known_op: u64,
@@ -94,7 +101,8 @@ impl OfflineReads {
         let Some((tenant, room)) = room_of(query) else {
             return;
         };
-        let (subject, id) = ((edge, tenant, room.to_owned()), (header.shard.get(), header.question_id()));
+        let subject = Subject { edge, shard: header.shard.get(), tenant, room: room.to_owned() };
+        let id = header.question_id();
         if self.reads.get(&subject).is_none_or(|read| read.id != id) {
             let is_early = !query.starts_with(&[RECIPIENTS]);
             let known_op = header.op.get().saturating_sub(1);
@@ -103,8 +111,8 @@ impl OfflineReads {
     }
 
     /// The op up to which the sender's latest read shows that it knows a room's erasures, or zero.
-    pub(super) fn known_op(&self, subject: &Subject, cluster: ClusterId, shard: u32) -> u64 {
-        let read = self.reads.get(subject).filter(|it| it.cluster == cluster && it.id.0 == shard);
+    pub(super) fn known_op(&self, subject: &Subject, cluster: ClusterId) -> u64 {
+        let read = self.reads.get(subject).filter(|it| it.cluster == cluster);
         read.map_or(0, |it| it.known_op)
     }
 
@@ -121,7 +129,7 @@ impl OfflineReads {
         let is_named = |it: &Listener| if read.is_early { it.user != author } else { is_wanted(it) };
 
         // An inbox tells whom a message has mentioned only until it is edited or expires.
-        let is_replaced = self.replaced.contains(&(subject.2.clone(), seq));
+        let is_replaced = self.replaced.contains(&(subject.room.clone(), seq));
         let is_unknown = |it: &Listener| it.only_mentions && (is_replaced || seq < it.first);
         if read.states.iter().flatten().any(|audience| audience.of(epoch).any(is_unknown)) {
             return None;
@@ -141,9 +149,9 @@ impl OfflineReads {
         (epoch, seq): (u64, u64),
         (author, body): (&str, Option<&Value>),
     ) -> Option<Vec<[BTreeSet<String>; 2]>> {
-        let sent = body.and_then(|body| self.sent.get(&(subject.1, body.to_string())));
-        let names_all = body.is_some_and(|body| !self.to_room.contains(&(subject.1, body.to_string())));
-        let is_original = names_all && !self.replaced.contains(&(subject.2.clone(), seq));
+        let sent = body.and_then(|body| self.sent.get(&(subject.tenant, body.to_string())));
+        let names_all = body.is_some_and(|body| !self.to_room.contains(&(subject.tenant, body.to_string())));
+        let is_original = names_all && !self.replaced.contains(&(subject.room.clone(), seq));
         let bounds = |audience: &Audience| {
             let least = audience
                 .of(epoch)
@@ -166,10 +174,10 @@ impl OfflineReads {
 
 impl World<'_> {
     pub(super) fn observe_offline_answer(&mut self, place: Place, header: &FrameHeader) {
-        let (mut offline, id) =
-            (std::mem::take(&mut self.webhooks().offline), (header.shard.get(), header.question_id()));
-        for ((_, tenant, room), read) in offline.reads.iter_mut().filter(|(_, read)| read.id == id) {
-            let mut audience = self.audience_at(place, header.commit.get(), *tenant, room);
+        let mut offline = std::mem::take(&mut self.webhooks().offline);
+        let of_shard = offline.reads.iter_mut().filter(|(subject, _)| subject.shard == header.shard.get());
+        for (subject, read) in of_shard.filter(|(_, read)| read.id == header.question_id()) {
+            let mut audience = self.audience_at(place, header.commit.get(), subject.tenant, &subject.room);
             if audience.take_if(|it| it.1.iter().any(|listener| listener.has_unknown_blocks)).is_some() {
                 self.tally(Tally::Excused("blocks-unlisted-in-split"));
             }

@@ -26,6 +26,12 @@ struct Shard {
     roots: BTreeMap<(usize, u64), Digest>,
     copied: BTreeMap<usize, u64>,
     complete: BTreeSet<ReplicaId>,
+    /// The mirrors in the newest directory. A mirror's own node may know fewer.
+    placed: Vec<ReplicaId>,
+    /// The log in which each replica's file has last executed an entry.
+    logs: BTreeMap<ReplicaId, usize>,
+    /// The logs of which a recovery has kept a mirror's complete file aside.
+    kept_aside: BTreeSet<usize>,
     /// The op of the handover that a member has executed in a log, until its file is converted.
     seals: BTreeMap<(usize, ReplicaId), u64>,
     /// The op of each log's last completed handover.
@@ -81,8 +87,14 @@ impl Shard {
 
     fn check_conversion(&mut self, file: StoredLog, head: u64) -> Result<(), String> {
         let describe = || format!("making a mirror has cut {file:?} back to op {head}");
+        let is_recovered = file.forked_at.is_some() && self.recovered.contains(&(file.forks + 1));
+        self.logs.remove(&file.of);
+        if is_recovered && file.is_mirror && self.complete.contains(&file.of) {
+            self.kept_aside.insert(file.forks);
+        }
+
         // Only a rejoin saves entries, and only those of the members that a promotion has left behind.
-        if file.is_mirror || (file.forked_at.is_some() && self.recovered.contains(&(file.forks + 1))) {
+        if file.is_mirror || is_recovered {
             return require(head >= file.head, describe);
         }
 
@@ -93,9 +105,16 @@ impl Shard {
         require(file.head < handover || head + 1 >= handover, describe)
     }
 
+    /// Whether a complete state is left when the mirror `of` has none. `known` are the mirrors that its node knows.
+    fn has_state_beside(&self, of: ReplicaId, known: &[ReplicaId]) -> bool {
+        let is_running = known.iter().chain(&self.placed).any(|id| self.complete.contains(id));
+        is_running || self.logs.get(&of).is_some_and(|log| self.kept_aside.contains(log))
+    }
+
     fn check(&mut self, event: &MirrorEvent) -> Result<(), String> {
         match *event {
             MirrorEvent::Executed { forks, op, digest, by: ReplicaId(by), is_mirror } => {
+                self.logs.insert(ReplicaId(by), forks);
                 let key = self.origin(forks, op);
                 // A mirror may replay what a recovery has kept before the new group does, which must then agree with it.
                 let is_inherited = self.recovered.contains(&forks)
@@ -116,8 +135,7 @@ impl Shard {
                 self.complete.extend(is_complete.then_some(of));
                 // A shard is not seeded before its other mirrors are placed, and the first can only catch up by a transfer.
                 let is_unseeded = all.len() == 1 && !self.is_any_copied();
-                let is_kept = all.iter().any(|id| self.complete.contains(id));
-                require(is_kept || is_unseeded || !all.contains(&of), || {
+                require(self.has_state_beside(of, all) || is_unseeded || !all.contains(&of), || {
                     format!("mirror {} has given up the last complete state", of.0)
                 })
             }
@@ -162,9 +180,13 @@ impl Checker for Mirrors {
         *self = Self::default();
     }
 
-    fn check(&mut self, _: &Run, record: &Record) -> Result<(), String> {
+    fn check(&mut self, run: &Run, record: &Record) -> Result<(), String> {
         let Record::Mirror(shard, event) = record else { return Ok(()) };
-        self.0.entry(*shard).or_default().check(event).map_err(|what| format!("shard {}: {what}", shard.0))
+        let copies = self.0.entry(*shard).or_default();
+        if matches!(event, MirrorEvent::State { .. }) {
+            copies.placed = run.directory.mirrors_of(*shard).iter().map(|it| it.id).collect();
+        }
+        copies.check(event).map_err(|what| format!("shard {}: {what}", shard.0))
     }
 }
 

@@ -81,6 +81,11 @@ impl Ledger {
         self.exclude(user, Exclusion::Between(removal.point.seq, u64::MAX));
     }
 
+    /// Takes the result of a message that no device has encrypted.
+    pub(crate) fn on_planted(&mut self, result: &Value) {
+        self.planted.push(self.position(result));
+    }
+
     /// After a fork, a user may return at an earlier position than in the lost history.
     pub(crate) fn readmit(&mut self, user: &str, seq: u64) {
         for theft in self.thefts.iter_mut().filter(|it| it.owner == user) {
@@ -128,8 +133,10 @@ impl Theft {
             let read = groups
                 .iter_mut()
                 .find_map(|it| number_of(str::from_utf8(&it.decrypt(&message).ok()?.content).ok()?));
+            // A copy from a lost history can follow a removal that its original has preceded.
+            let is_copy = ledger.planted.iter().any(|it| it.point.seq == *seq && it.is_in(log));
             let is_leak = match self.exclusion.zip(read) {
-                Some((Exclusion::Between(from, to), _)) => (from..to).contains(seq),
+                Some((Exclusion::Between(from, to), _)) => (from..to).contains(seq) && !is_copy,
                 Some((Exclusion::FromDraft(first), draft)) => {
                     draft >= first && !ledger.excuses_revoked_reader(self, draft, has_revocation)
                 }

@@ -89,6 +89,8 @@ pub(crate) struct Ledger {
     /// The ciphertext of each key.
     generations: BTreeMap<String, Vec<u8>>,
     thefts: Vec<Theft>,
+    /// The messages that the backend has published itself. They have noise, or a copy of an earlier ciphertext.
+    planted: Vec<Position>,
     /// The texts for which the application has asked again.
     pub(crate) asked_again: Vec<delivery::Owed>,
     /// The key of each ask of a revoked device or an impostor, with the number of forks before it.
