@@ -12,6 +12,7 @@ use core::time::Duration;
 use rand_chacha::rand_core::Rng as _;
 
 use super::codec::documents;
+use super::comparison::Comparisons;
 use super::env::Env;
 use super::fanout::Rooms;
 use super::shards::Shards;
@@ -105,6 +106,7 @@ pub(crate) struct Deleter<'a> {
     pub(crate) env: &'a mut Env,
     pub(crate) rooms: &'a Rooms,
     pub(crate) shards: &'a mut Shards,
+    pub(crate) comparisons: &'a Comparisons,
     pub(crate) all: &'a mut Deletions,
 }
 
@@ -382,7 +384,9 @@ impl Deleter<'_> {
                 self.change_member(shard, job, room, key, change, guard)
             }
             AccountItem::Block { user: blocked, stamp } => {
-                let change = PersonChange::Block { user: blocked, is_on: false, stamp: stamp + 1 };
+                // The copies of a repeated block have a later stamp, which a comparison would take for a lost block.
+                let stamp = stamp.max(job.state.id.get()) + 1;
+                let change = PersonChange::Block { user: blocked, is_on: false, stamp };
                 self.submit(shard, job, Action::Person(Subject { tenant, room: "", user }, change), None)
             }
             AccountItem::Entry(entry) => {
@@ -421,6 +425,10 @@ impl Deleter<'_> {
     fn await_removals(&mut self, mut job: Job, pending: u32, next: Option<(Place, u8)>) {
         match next {
             _ if pending > 0 => self.keep(job, Stage::Removing { pending, next }, STALLED),
+            // A fork may have undone the earlier pages, and the note would end the comparison's search for them.
+            Some(_) if job.completes.is_some() && !self.comparisons.is_current(self.env, job.tenant) => {
+                self.keep(job, Stage::Waiting, LIST_PAUSE);
+            }
             Some(_) if job.completes.is_some() => {
                 let is_sent = job.completes.take().is_some_and(|shard| self.note(shard, &job));
                 self.await_removals(job, is_sent.into(), next.filter(|_| is_sent));

@@ -5,6 +5,7 @@ mod authors;
 mod blocks;
 mod devices;
 mod direct_rooms;
+mod forks;
 mod inbox;
 mod profiles;
 mod quotes;

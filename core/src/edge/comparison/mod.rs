@@ -63,6 +63,12 @@ impl Comparisons {
         self.jobs.iter().filter_map(|job| job.owed_since).min().map_or(Duration::ZERO, |at| now.since(at))
     }
 
+    /// Whether this edge knows that a tenant's shards have been compared since the last fork.
+    pub(crate) fn is_current(&self, env: &Env, tenant: TenantId) -> bool {
+        let is_done = |job: &Job| job.pass.tenant == tenant && job.pass.record.cluster == env.cluster().0;
+        !has_forked(env) || self.jobs.iter().any(is_done)
+    }
+
     /// Reads a tenant's record soon, because a deletion may have been repeated.
     pub(crate) fn notify(&mut self, env: &Env, tenant: TenantId) {
         if has_forked(env) {

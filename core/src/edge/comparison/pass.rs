@@ -207,7 +207,8 @@ impl Pass {
                 self.list_next(shard, next.filter(|key| key.starts_with(&deleted.person)), listing);
                 for row in rows {
                     if row.person == deleted.person && row.flag && row.time <= deleted.time.get() {
-                        self.tasks.push(end_block(shard, row));
+                        // The end must be later than every copy, which may have the stamp of a repeated call.
+                        self.tasks.push(end_block(shard, UserRow { time: deleted.time.get(), ..row }));
                     }
                 }
             }

@@ -16,7 +16,13 @@ const LOST_SHARD: &str = "the cursor is of a shard that the tenant does not have
 
 impl Edge {
     pub(super) fn deleter(&mut self) -> Deleter<'_> {
-        Deleter { env: &mut self.env, rooms: &self.rooms, shards: &mut self.shards, all: &mut self.deletions }
+        Deleter {
+            env: &mut self.env,
+            rooms: &self.rooms,
+            shards: &mut self.shards,
+            comparisons: &self.comparisons,
+            all: &mut self.deletions,
+        }
     }
 
     pub(super) fn comparer(&mut self) -> Comparer<'_> {
