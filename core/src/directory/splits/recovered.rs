@@ -32,6 +32,19 @@ impl Directory {
         (copy.forks_passed(&self.forks_of(split.from)), copy.head) <= (split.forks as usize, split.op)
     }
 
+    /// This directory for a restore in which these shards begin empty, and so share no op with another side.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_empty_shards(&self, empty: &[ShardId]) -> Self {
+        let mut directory = self.clone();
+        for split in &mut directory.splitting.done.all {
+            if empty.contains(&split.from) || empty.contains(&split.to) {
+                split.op = 0;
+            }
+        }
+        directory
+    }
+
     /// What a fork of `shard` would keep of a copy of one of its ancestors.
     #[doc(hidden)]
     #[must_use]

@@ -88,6 +88,15 @@ fn a_restored_split_ends_at_a_later_fork_of_either_side() {
 }
 
 #[test]
+fn a_side_that_is_restored_empty_shares_no_op() {
+    let mut state = one_shard();
+    split(&mut state, SplitPart::Half(ShardId(1))).unwrap();
+
+    let shared_op = |empty| state.0.with_empty_shards(&[ShardId(empty)]).splits()[0].op;
+    assert_eq!([1, 2, 3].map(shared_op), [0, 0, 9]);
+}
+
+#[test]
 fn single_buckets_move_while_the_ranges_fit_in_a_title() {
     let mut state = one_shard();
     split(&mut state, SplitPart::Half(ShardId(1))).unwrap();

@@ -82,7 +82,9 @@ pub fn restore(archive: &Archive, nodes: &[Config], partial: bool) -> Result<(),
         backup.set_members(nodes[0].founders()?);
         backups.push((shard, backup));
     }
-    nodes.iter().try_for_each(|config| restore_node(config, old, &backups))
+
+    let old = old.with_empty_shards(&missing);
+    nodes.iter().try_for_each(|config| restore_node(config, &old, &backups))
 }
 
 /// Writes a node's replica of every shard if it is one of the new cluster's first voters, and the directory.
