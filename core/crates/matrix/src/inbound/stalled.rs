@@ -56,27 +56,27 @@ async fn candidates(cx: &Context) -> Result<Vec<Event>> {
     }
 
     // A homeserver that cannot read backward must not keep a link from ending.
-    match unless_refused(read_candidates(cx).await) {
-        Ok(events) => {
-            search_schedule::note_success(cx);
-            Ok(events.unwrap_or_default())
-        }
-        Err(_) if search_schedule::has_failed_too_often(cx) => Ok(Vec::new()),
-        Err(failure) => Err(failure),
+    let mut events = Vec::new();
+    match unless_refused(read_candidates(cx, &mut events).await) {
+        Ok(_) => search_schedule::note_success(cx),
+        Err(_) if search_schedule::has_failed_too_often(cx) => {}
+        Err(failure) => return Err(failure),
     }
+
+    events.retain(|it| it.is_content() && !is_outdated(cx, it));
+    Ok(events)
 }
 
-async fn read_candidates(cx: &Context) -> Result<Vec<Event>> {
+/// If the second read fails, `events` still has those of the first.
+async fn read_candidates(cx: &Context, events: &mut Vec<Event>) -> Result {
     let position = cx.record().token.clone();
-    let mut events = late_events::read_before(cx, position).await?;
+    events.extend(late_events::read_before(cx, position).await?);
 
     // After the position, an unknown event of the bridge is in flight or a stray.
     let end = cx.timeline(&cx.matrix_room(), None, true).await?.start;
     let latest = late_events::read_before(cx, end).await?;
     events.extend(latest.into_iter().filter(|it| !cx.names.is_ours(&it.sender)));
-
-    events.retain(|it| it.is_content() && !is_outdated(cx, it));
-    Ok(events)
+    Ok(())
 }
 
 fn is_unknown(cx: &Context, event: &Event) -> bool {
