@@ -112,6 +112,19 @@ func TestATimeoutNamesTheConnectionError(t *testing.T) {
 	}
 }
 
+func TestASecondRefusedKeyReadsTheServersTimeAgain(t *testing.T) {
+	e := newFakeEdge(t)
+	client := e.connected(Config{})
+	done := background(func() (Receipt, error) { return client.Publish(e.ctx, "r", "x") })
+	e.refuse(e.expect("publish"), ErrKeyTooOld)
+	e.refuse(e.expect("publish"), ErrKeyTooOld)
+
+	e.socket = nil
+	e.login("ada", "c1")
+	e.reply(e.expect("publish"), `{"seq":"1"}`)
+	equal(t, must(done()).Seq, uint64(1))
+}
+
 func TestACallReplacesItsKeyOnlyIfItWasNeverStored(t *testing.T) {
 	e := newFakeEdge(t)
 	client := e.connected(Config{})

@@ -111,6 +111,8 @@ func TestNewKeysAreLimited(t *testing.T) {
 	e.login("ada", "c1")
 	first := e.expect("publish")
 	e.refuse(first, ErrKeyFromFuture)
+	e.socket = nil
+	e.login("ada", "c1")
 	second := e.expect("publish")
 	e.refuse(second, ErrKeyFromFuture)
 	is(t, errorOf(pending.Wait(e.ctx)), ErrKeyFromFuture)

@@ -70,6 +70,8 @@ pub(super) struct Context {
     pub(super) edge_clock: (Instant, u64),
     /// How far the edge's clock has turned out to be ahead of the shard's, in milliseconds.
     pub(super) edge_lead_ms: u64,
+    /// A key that was made from that clock has been refused for its age, so the clock must be read again.
+    pub(super) doubts_edge_clock: bool,
     /// The latest commit time seen, in Unix milliseconds.
     pub(super) commit_ms: u64,
     next_id: u64,
@@ -99,6 +101,7 @@ impl Context {
             floors: BTreeMap::new(),
             edge_clock: (now, 0),
             edge_lead_ms: 0,
+            doubts_edge_clock: false,
             commit_ms: 0,
             next_id: 1,
             random: ChaCha20Rng::from_seed(seed),

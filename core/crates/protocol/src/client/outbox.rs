@@ -89,6 +89,9 @@ impl Item {
         }
         (self.write.key, self.search, self.is_in_doubt) = (None, None, false);
         cx.edge_lead_ms = 0;
+
+        // The first key may simply have aged. Every second one gets the time of a new connection.
+        cx.doubts_edge_clock = self.keys > 0 && self.keys.is_multiple_of(2);
         self.retry(cx, &error)
     }
 

@@ -10,7 +10,7 @@ use super::config::Config;
 use super::connection::{Connection, End};
 use super::context::{Context, Purpose};
 use super::cursor::{Resumption, SubscribeOptions};
-use super::failure::Failure;
+use super::failure::{Failure, ServerError};
 use super::frames::{self, Common, Frame, Garbled, Identity, Push, Reply};
 use super::json::{Json, Text};
 use super::outbox::{Outbox, is_keyed};
@@ -342,6 +342,10 @@ impl Session {
             (Purpose::Write(room, ticket), reply) => self.outbox.on_reply(cx, (&room, ticket), reply)?,
             (Purpose::Call(ticket), reply) => self.calls.on_reply(cx, ticket, reply, &common),
             (Purpose::Room(room), reply) => self.subscriptions.on_reply(cx, &room, reply)?,
+        }
+
+        if core::mem::take(&mut cx.doubts_edge_clock) {
+            return Err(ServerError::from(ErrorCode::KeyTooOld).into());
         }
         verdict
     }

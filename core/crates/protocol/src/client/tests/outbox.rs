@@ -119,11 +119,16 @@ fn h45_a_key_that_was_not_committed_is_replaced_a_limited_number_of_times() {
     client.publish("a", "one");
     client.run();
     let mut keys = Vec::new();
-    for _ in 0..8 {
+    for attempt in 1..=8 {
         let publish = client.retried("publish");
         assert!(!keys.contains(&publish["key"]));
         keys.push(publish["key"].clone());
         client.refuse(&publish, ErrorCode::KeyTooOld, json!({"committed": false}));
+
+        // It reads the server's time again.
+        if [2, 4, 6].contains(&attempt) {
+            client.accept();
+        }
     }
     assert!(matches!(client.outcomes()[..], [Err(Failure::Refused(_))]));
 }
