@@ -125,6 +125,19 @@ impl Clock {
         last.timestamp.saturating_add(elapsed)
     }
 
+    /// Whether our own clock is at most the tolerance ahead of the log's time.
+    fn is_current(&self, stored: u64, now: Now) -> bool {
+        now.wall.0 <= self.continued(stored, now.mono).saturating_add_signed(TOLERANCE)
+    }
+
+    /// The time if no interval is agreed.
+    fn unagreed(&self, stored: u64, now: Now, quorum: usize) -> u64 {
+        // The last entry may have arrived late, and a revocation would then miss the newest tokens.
+        let own = self.is_current(stored, now).then_some(now.wall.0);
+        let known = self.earliest(now, quorum).or(own);
+        self.continued(stored, now.mono).max(known.unwrap_or(0))
+    }
+
     /// Records that a peer's clock showed `wall` between `asked` and `now`.
     fn sample(&mut self, peer: ReplicaId, wall: u64, asked: Instant, now: Instant) {
         let Some(wall) = i64::try_from(wall).ok().filter(|wall| *wall > 0) else { return };
@@ -226,10 +239,7 @@ impl<M: Machine> Replica<M> {
     /// entries. So does an entry whose time would be stale, as after a restart: a revocation would miss the newest tokens.
     pub(in crate::vsr) fn time_is_known(&self) -> bool {
         let head = self.journal.header(self.journal.head).filter(|head| head.timestamp.get() > 0);
-        let is_current = head.is_some_and(|head| {
-            let continued = self.clock.continued(head.shard_time(), self.now.mono);
-            self.now.wall.0 <= continued.saturating_add_signed(TOLERANCE)
-        });
+        let is_current = head.is_some_and(|head| self.clock.is_current(head.shard_time(), self.now));
         (is_current || self.clock.earliest(self.now, self.clocks_needed()).is_some())
             && !self.awaits_clock_check()
     }
@@ -245,8 +255,7 @@ impl<M: Machine> Replica<M> {
         } else if let Some(agreed) = self.clock.agreed(now, quorum) {
             now.wall.0.clamp(wall_at(agreed.low, now.mono), wall_at(agreed.high, now.mono))
         } else {
-            let others = self.clock.earliest(now, self.clocks_needed()).unwrap_or(0);
-            self.clock.continued(earliest, now.mono).max(others)
+            self.clock.unagreed(earliest, now, self.clocks_needed())
         };
 
         let time = self.clock.near_own(time, now);
@@ -407,6 +416,13 @@ mod tests {
         let wall = now.wall.0 + 3_000_000_000;
         clock.sample(ReplicaId(1), wall, Instant(now.mono.0 - 50_000_000), now.mono);
         assert!(clock.agreed(now, 2).is_none());
+    }
+
+    #[test]
+    fn without_other_clocks_our_own_counts_only_near_the_time_of_the_log() {
+        let (clock, now) = with_samples(&[]);
+        let lag_after = |log_lag: u64| now.wall.0 - clock.unagreed(now.wall.0 - log_lag, now, 2);
+        assert_eq!([200_000_000, 300_000_000].map(lag_after), [0, 300_000_000]);
     }
 
     #[test]
