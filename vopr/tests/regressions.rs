@@ -38,6 +38,8 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_048_104_451, "a device flushes its backup just after its user has returned to a room"),
         (180_048_819_174, "a deleted user's title of a global room was set again by another"),
         (180_048_921_190, "an outage leaves dozens of executions of two calls in one round"),
+        (180_049_010_246, "a client's edge is minutes behind a full key table"),
+        (180_049_012_782, "a new primary that knows too few clocks continues a late entry's time"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }
@@ -132,6 +134,8 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_048_906_635, "a mirror's node does not know of the other mirrors yet"),
     (180_048_909_175, "an edge reads a room's recipients from both shards of a split"),
     (180_048_910_320, "a deletion expects a fork, but the recovery is refused"),
+    (180_049_007_990, "a comparison meets the later copy of a repeated block during a deletion"),
+    (180_049_011_680, "a deletion that a fork has kept is still running after the comparison"),
 ];
 
 #[test]

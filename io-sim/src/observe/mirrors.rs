@@ -86,6 +86,10 @@ pub enum MirrorEvent {
         file: StoredLog,
         head: u64,
     },
+    /// A file that is ahead of a fork was kept, and an empty mirror has taken its place.
+    KeptAside {
+        file: StoredLog,
+    },
     /// A mirror's file was given to a member of a fork. Its intact log now ends at `head`.
     Reused {
         file: StoredLog,

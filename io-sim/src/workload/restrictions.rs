@@ -331,6 +331,14 @@ impl Moderation {
 
     /// Records what holds after the operator's procedure, which could read the old files up to `old_heads`.
     pub(crate) fn record(&self, console: &mut Console<'_, '_>, old_heads: &BTreeMap<ShardId, u64>) {
+        // A deletion that the fork has kept goes on by itself, and the procedure does not wait for it.
+        let timer = console.world.begin_step();
+        while self.room.is_being_erased(console, &self.farewell.author) == Some(true) {
+            if !console.world.prolong_step(&timer, READ_PAUSE, "the deletion of the moderated user") {
+                return;
+            }
+        }
+
         let of_offender = self.offender.as_ref().and_then(|it| it.inspect(console, old_heads));
         if self.room.await_primary(console).is_some() {
             let mut found = self.inspect(console, old_heads);

@@ -65,6 +65,9 @@ impl World<'_> {
                 true
             }
             Err(ForkError::Ahead) => {
+                if let Some(file) = before {
+                    self.record(Record::Mirror(shard, MirrorEvent::KeptAside { file }));
+                }
                 self.set_aside(place);
                 self.format_file(host, config.clone(), Members::unknown());
                 self.prepare_mirror(place, config)

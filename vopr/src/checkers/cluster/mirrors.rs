@@ -30,7 +30,7 @@ struct Shard {
     placed: Vec<ReplicaId>,
     /// The log in which each replica's file has last executed an entry.
     logs: BTreeMap<ReplicaId, usize>,
-    /// The logs of which a recovery has kept a mirror's complete file aside.
+    /// The logs of which a mirror's complete file has been kept aside.
     kept_aside: BTreeSet<usize>,
     /// The op of the handover that a member has executed in a log, until its file is converted.
     seals: BTreeMap<(usize, ReplicaId), u64>,
@@ -89,9 +89,6 @@ impl Shard {
         let describe = || format!("making a mirror has cut {file:?} back to op {head}");
         let is_recovered = file.forked_at.is_some() && self.recovered.contains(&(file.forks + 1));
         self.logs.remove(&file.of);
-        if is_recovered && file.is_mirror && self.complete.contains(&file.of) {
-            self.kept_aside.insert(file.forks);
-        }
 
         // Only a rejoin saves entries, and only those of the members that a promotion has left behind.
         if file.is_mirror || is_recovered {
@@ -159,6 +156,12 @@ impl Shard {
                 Ok(())
             }
             MirrorEvent::Converted { file, head } => self.check_conversion(file, head),
+            MirrorEvent::KeptAside { file } => {
+                if file.is_mirror && self.complete.contains(&file.of) {
+                    self.kept_aside.insert(file.forks);
+                }
+                Ok(())
+            }
             MirrorEvent::Reused { file, head } => {
                 require(head == file.head, || format!("making a member has cut {file:?} back to op {head}"))
             }
