@@ -81,6 +81,8 @@ func (t httpTransport) admin() *Admin {
 
 func (t httpTransport) now(context.Context) (time.Time, error) { return time.Now(), nil }
 
+func (t httpTransport) forgetTime() {}
+
 func (t httpTransport) knownEpoch(string) uint64 { return 0 }
 
 func (t httpTransport) httpClient() *http.Client { return t.client }

@@ -38,6 +38,8 @@ type params map[string]json.RawMessage
 type transport interface {
 	// now returns the time for a new key. It may wait for a connection.
 	now(ctx context.Context) (time.Time, error)
+	// forgetTime makes now read the time again.
+	forgetTime()
 	// attempt sends a command once. A failure that a retry may overcome is a temporary [*Error].
 	attempt(ctx context.Context, call *call) (json.RawMessage, error)
 	// knownEpoch returns the room's epoch, or zero.
@@ -105,6 +107,9 @@ func (a API) retry(ctx context.Context, method string, members params) (json.Raw
 		case ownsKey && newKeys < newKeysMax && refusal.allowsNewKey(uncertain):
 			delete(members, "key")
 			uncertain, newKeys = false, newKeys+1
+			if newKeys%2 == 0 {
+				a.transport.forgetTime()
+			}
 		case !refusal.Temporary:
 			return nil, err
 		case unrepeatableMethods[method] && lateKeyMethods[method] && refusal.mayHaveCommitted() && refusal.Code != ErrUpgradePending:

@@ -286,6 +286,15 @@ func (c *Client) now(ctx context.Context) (time.Time, error) {
 	return conn.now(), nil
 }
 
+// errTimeInDoubt ends a connection after every second refused key. The first may simply have aged.
+var errTimeInDoubt = errors.New("the server's time must be read again")
+
+func (c *Client) forgetTime() {
+	if conn, _ := c.current(); conn != nil {
+		conn.cancel(errTimeInDoubt)
+	}
+}
+
 func (c *Client) httpClient() *http.Client { return cmp.Or(c.config.HTTPClient, http.DefaultClient) }
 
 func (c *Client) attempt(ctx context.Context, call *call) (json.RawMessage, error) {

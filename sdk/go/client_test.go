@@ -125,6 +125,19 @@ func TestASecondRefusedKeyReadsTheServersTimeAgain(t *testing.T) {
 	equal(t, must(done()).Seq, uint64(1))
 }
 
+func TestACallsSecondRefusedKeyReadsTheServersTimeAgain(t *testing.T) {
+	e := newFakeEdge(t)
+	client := e.connected(Config{})
+	done := background(func() (Receipt, error) { return client.Edit(e.ctx, "r", 1, "new") })
+	e.refuse(e.expect("edit"), ErrKeyTooOld)
+	e.refuse(e.expect("edit"), ErrKeyTooOld)
+
+	e.socket = nil
+	e.login("ada", "c1")
+	e.reply(e.expect("edit"), `{"seq":"2"}`)
+	equal(t, must(done()).Seq, uint64(2))
+}
+
 func TestACallReplacesItsKeyOnlyIfItWasNeverStored(t *testing.T) {
 	e := newFakeEdge(t)
 	client := e.connected(Config{})

@@ -197,9 +197,8 @@ func (l *lane) prepareRetry(conn *conn, failed []attempt) error {
 		if isFinished {
 			continue
 		}
-		// The first key may simply have aged. If its replacement is refused too, the edge's time may have been wrong.
 		if !attempt.refusal.Temporary && attempt.pending.newKeys%2 == 0 && attempt.pending.message.Key == "" {
-			conn.cancel(errors.New("the server's time must be read again"))
+			conn.cancel(errTimeInDoubt)
 		}
 		again = append(again, attempt.pending)
 		if pause == 0 && (attempt.refusal.Temporary || attempt.pending.newKeys > 1) {
