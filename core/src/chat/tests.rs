@@ -1,5 +1,6 @@
 //! Tests of the whole state machine: one scenario per guarantee, and hazards by number.
 
+mod deletion_notes;
 pub(crate) mod disk;
 mod erase;
 mod export;

@@ -26,6 +26,10 @@ fn comparison_key(tenant: TenantId) -> Bytes {
     id_key(Tag::Kept, &person_id(tenant, ""), &[])
 }
 
+fn note_key(subject: Subject<'_>, deleted: &Deleted) -> Bytes {
+    id_key(Tag::Deletion, &deleted.person, subject.user.as_bytes())
+}
+
 /// Checks that an id is of the command's tenant, and of its user if it names one.
 fn check_person(subject: Subject<'_>, person: &PersonId) -> Result<(), ErrorCode> {
     let fits = match subject.user {
@@ -57,7 +61,8 @@ impl Chat {
             }
             Repair::RemoveDevice { owner, .. } => self.fetch_devices_and_removals(source, &owner),
             Repair::Compare(_) => _ = self.comparison(source, subject.tenant),
-            Repair::NoteDeletion(_) | Repair::Revoke { .. } | Repair::Cut { .. } => {}
+            Repair::NoteDeletion(deleted) => _ = self.noted_deletion(source, subject, &deleted),
+            Repair::Revoke { .. } | Repair::Cut { .. } => {}
         }
     }
 
@@ -95,8 +100,7 @@ impl Chat {
             }
             Repair::NoteDeletion(deleted) => {
                 check_person(subject, &deleted.person).and(turn.check_user(subject.user))?;
-                let key = id_key(Tag::Deletion, &deleted.person, subject.user.as_bytes());
-                self.put_result(&key, &Deletion { step: 1.into(), ..finished(deleted) });
+                self.note_deletion(subject, deleted);
             }
             Repair::Revoke { before_ms } => self.revoke_again(turn, subject, before_ms, feed)?,
             Repair::RemoveDevice { owner, added } => {
@@ -112,6 +116,23 @@ impl Chat {
             }
         }
         Ok(())
+    }
+
+    fn noted_deletion(
+        &self,
+        source: &mut Source<'_>,
+        subject: Subject<'_>,
+        deleted: &Deleted,
+    ) -> Option<Deletion> {
+        Deletion::read_from_bytes(&self.row(source, &note_key(subject, deleted))?).ok()
+    }
+
+    /// A fork of the first shard can revive an earlier deletion. The note is then the last record of the later one.
+    fn note_deletion(&mut self, subject: Subject<'_>, deleted: Deleted) {
+        let noted = self.noted_deletion(&mut Source::fetched(), subject, &deleted);
+        if noted.is_none_or(|it| it.id.get() <= deleted.time.get()) {
+            self.put_result(&note_key(subject, &deleted), &Deletion { step: 1.into(), ..finished(deleted) });
+        }
     }
 
     fn comparison(&self, source: &mut Source<'_>, tenant: TenantId) -> Comparison {
