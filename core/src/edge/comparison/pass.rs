@@ -229,11 +229,16 @@ impl Pass {
     /// A user's blocks end before their memberships, through which the blocker's name is found.
     fn search_for(&mut self, deletions: &[UserRow]) {
         let is_searched = |shard: &ShardId| self.record.has_repeats > 0 || self.forked.contains(shard);
-        for (index, &shard) in (0..).zip(&self.shards).filter(|(_, shard)| is_searched(shard)) {
-            // A deletion that has yet to reach the shard does more than a repair: it appoints owners and lists rooms.
-            let reached = deletions.iter().filter(|it| it.running_at.is_none_or(|at| at >= index));
-            let deleted = reached.map(UserRow::as_deleted).collect();
-            self.tasks.push(Task::Remains { shard, deleted, place: Vec::new() });
+        // A copy of a block that the first shard has lost would be restored.
+        let has_stale_blocks = |shard: &ShardId| is_searched(shard) || self.forked.contains(&self.shards[0]);
+
+        for (index, &shard) in (0..).zip(&self.shards).filter(|(_, shard)| has_stale_blocks(shard)) {
+            if is_searched(&shard) {
+                // A deletion that has yet to reach the shard does more than a repair: it appoints owners and lists rooms.
+                let reached = deletions.iter().filter(|it| it.running_at.is_none_or(|at| at >= index));
+                let deleted = reached.map(UserRow::as_deleted).collect();
+                self.tasks.push(Task::Remains { shard, deleted, place: Vec::new() });
+            }
 
             for user in deletions.iter().map(UserRow::as_deleted) {
                 self.tasks.push(Task::List {
@@ -313,6 +318,22 @@ mod tests {
             pass.tasks.iter().any(|it| matches!(it, Task::Remains { deleted, .. } if !deleted.is_empty()))
         };
         assert_eq!([Some(0), Some(1), None].map(searches_copy), [false, true, true]);
+    }
+
+    #[test]
+    fn a_deleted_users_blocks_end_on_every_shard_after_a_fork_of_the_first() {
+        let listed_shards = |forked| {
+            let mut pass = Pass { forked: vec![forked], ..Pass::new(TenantId(1), vec![HOME, COPY]) };
+            pass.search_for(&[UserRow::default()]);
+
+            let of_blocks = |task: &Task| match task {
+                Task::List { shard, listing: Listing::BlocksOf(_), .. } => Some(*shard),
+                _ => None,
+            };
+            Vec::from_iter(pass.tasks.iter().filter_map(of_blocks))
+        };
+        assert_eq!(listed_shards(HOME), [HOME, COPY]);
+        assert_eq!(listed_shards(COPY), [COPY]);
     }
 
     #[test]
