@@ -19,7 +19,7 @@ use super::shards::Shards;
 use super::upstream::{Answer, NOBODY, NewRead, Purpose, Question, Waiter, Waiting};
 use crate::chat::is_vault;
 use crate::errors::ErrorCode;
-use crate::types::{Instant, ShardId, TenantId};
+use crate::types::{ClusterId, Instant, ShardId, TenantId};
 use crate::wire::chat::{Erase, JSON, Key, MessageEvent, Outcome, Publish};
 use crate::wire::codec::Reader;
 use crate::wire::people::repair::{Deleted, Repair};
@@ -60,6 +60,8 @@ struct Job {
     listed: Vec<(String, RoomEffects)>,
     /// The shard whose last page is being removed. It gets its note afterwards, because a fork takes that for complete.
     completes: Option<ShardId>,
+    /// The cluster id at the time when this edge asked for the current shard's first page.
+    shard_begun_in: Option<ClusterId>,
     stage: Stage,
     /// That of the step's reads and writes, and the stage's end.
     number: u64,
@@ -183,6 +185,7 @@ impl Deleter<'_> {
                     kept,
                     listed: Vec::new(),
                     completes: None,
+                    shard_begun_in: None,
                     stage,
                     number: 0,
                     due,
@@ -211,6 +214,10 @@ impl Deleter<'_> {
 
     fn read_on(&mut self, mut job: Job) {
         (job.state.step, job.kept) = (job.state.step + 1, String::new());
+        if job.state.place == Place::start_of(job.state.place.shard.get()) {
+            job.shard_begun_in = Some(self.env.cluster());
+        }
+
         let Job { tenant, ref user, state: Deletion { place: from, mode, .. }, .. } = job;
         let Some(&shard) = self.env.routing.shards_of(tenant).get(usize::from(from.shard.get())) else {
             return self.all.list_at(job.home, self.env.now.mono);
@@ -422,12 +429,18 @@ impl Deleter<'_> {
         }
     }
 
+    /// Whether a fork may have undone removals on the current shard that nobody has repeated.
+    fn may_have_lost_pages(&self, job: &Job) -> bool {
+        job.shard_begun_in != Some(self.env.cluster()) && !self.comparisons.is_current(self.env, job.tenant)
+    }
+
     fn await_removals(&mut self, mut job: Job, pending: u32, next: Option<(Place, u8)>) {
         match next {
             _ if pending > 0 => self.keep(job, Stage::Removing { pending, next }, STALLED),
-            // A fork may have undone the earlier pages, and the note would end the comparison's search for them.
-            Some(_) if job.completes.is_some() && !self.comparisons.is_current(self.env, job.tenant) => {
-                self.keep(job, Stage::Waiting, LIST_PAUSE);
+            // The note would end the comparison's search. Nor can it wait for the comparison, which may wait for the deletion.
+            Some(_) if job.completes.is_some() && self.may_have_lost_pages(&job) => {
+                job.state.place = Place::start_of(job.state.place.shard.get());
+                self.store(job);
             }
             Some(_) if job.completes.is_some() => {
                 let is_sent = job.completes.take().is_some_and(|shard| self.note(shard, &job));

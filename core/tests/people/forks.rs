@@ -30,15 +30,31 @@ fn pass_seconds(harness: &mut Harness, seconds: u64) {
 }
 
 #[test]
-fn a_deletion_completes_no_further_shard_before_the_comparison_has_ended() {
+fn a_deletion_repeats_the_shard_that_has_forked_without_waiting_for_the_comparison() {
     let harness = &mut upgraded_harness();
+    let mut ada = harness.user(0, "ada");
+    let mut server = harness.user(1, "server");
+    let own_room = shards::room(2, 0);
+    ada.ok(harness, "room_create", json!({"room": own_room}));
+    ada.send_many(harness, &own_room, "x", 300);
+
     shards::stop(&mut harness.others[1]);
+    server.ok(harness, "user_delete", json!({"user": "ada", "erase": true}));
+    let mut erased = (0..5_000).map(|_| {
+        harness.pass(1);
+        server.ok(harness, "user_deletion", json!({"user": "ada"}))["erased"].as_u64().unwrap()
+    });
+    assert!(erased.find(|count| *count > 0).unwrap() < 300);
+
+    // This stands for a membership whose removal the fork has undone.
+    let other_room = shards::room(2, 1);
+    server.ok(harness, "room_create", json!({"as": "bob", "room": other_room, "members": ["ada"]}));
     announce_fork(harness, 2);
+    pass_seconds(harness, 5);
 
     let mut server = harness.user(1, "server");
-    server.ok(harness, "user_delete", json!({"user": "ada", "erase": true}));
-    pass_seconds(harness, 5);
-    assert_eq!(server.ok(harness, "user_deletion", json!({"user": "ada"}))["percent"], 33);
+    let status = server.ok(harness, "user_deletion", json!({"user": "ada"}));
+    assert_eq!(json!([status["percent"], status["rooms_left"]]), json!([66, 2]));
 
     (0..3).for_each(|at| harness.others[1].start(at));
     finished(harness, &mut server);

@@ -255,7 +255,7 @@ impl Walk<'_, '_> {
 
     fn rooms(&mut self, blocks: &mut BlockBudget<'_>) -> Result<(), Unanswered> {
         if self.search == Search::Departure || self.texts(blocks)? {
-            self.at = Place { shard: self.at.shard.get().saturating_add(1).into(), ..Place::default() };
+            self.at = Place::start_of(self.at.shard.get().saturating_add(1));
         }
         Ok(())
     }

@@ -113,6 +113,11 @@ pub struct Deletion {
 }
 
 impl Place {
+    /// The place before everything on the tenant's shard at `index`.
+    pub(crate) fn start_of(index: u16) -> Self {
+        Self { shard: index.into(), ..Self::default() }
+    }
+
     /// The place after the last room of the tenant's shard at `index`.
     pub(crate) fn end_of(index: u16) -> Self {
         Self { shard: index.into(), phase: 3, slot: u32::MAX.into(), ..Self::default() }
