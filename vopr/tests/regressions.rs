@@ -40,6 +40,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_048_921_190, "an outage leaves dozens of executions of two calls in one round"),
         (180_049_010_246, "a client's edge is minutes behind a full key table"),
         (180_049_012_782, "a new primary that knows too few clocks continues a late entry's time"),
+        (180_050_005_032, "an edge lists devices before it has learned of an upgrade"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }
@@ -136,6 +137,7 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_048_910_320, "a deletion expects a fork, but the recovery is refused"),
     (180_049_007_990, "a comparison meets the later copy of a repeated block during a deletion"),
     (180_049_011_680, "a deletion that a fork has kept is still running after the comparison"),
+    (180_050_005_515, "a comparison finds the note of a later deletion while the earlier one runs"),
 ];
 
 #[test]

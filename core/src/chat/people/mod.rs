@@ -189,7 +189,9 @@ pub(super) fn answer(
         PeopleQuery::Deletion { tenant, user, after, rooms_after } => {
             deletion::describe(chat, source, Person { tenant, user }, after, rooms_after, page);
         }
-        PeopleQuery::Devices { ids, with_use } => devices::list(chat, source, ids, with_use, page),
+        PeopleQuery::Devices { ids, with_use } => {
+            devices::list(chat, source, ids, with_use && chat.rules().device_records, page);
+        }
         PeopleQuery::Package { tenant, user, place, device } => {
             devices::package(chat, source, Person { tenant, user }, device, place as u8, page);
         }

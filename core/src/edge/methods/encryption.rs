@@ -19,7 +19,7 @@ impl Call<'_> {
     pub(crate) fn encryption(&mut self, request: &EncryptionRequest<'_>) -> Served {
         let own = self.subject().user;
         let has_records = self.upstream.support.rules().device_records;
-        // An earlier release ignores the history and `with_use`, so these need not wait for the shard's first answer.
+        // An earlier release ignores the history, so it need not wait for the shard's first answer.
         let expects_records = self.upstream.support.expected_rules().device_records;
         let history = if expects_records { history_of(self.env.cluster()) } else { 0 };
         let (user, device, change) = match *request {
@@ -39,7 +39,7 @@ impl Call<'_> {
             EncryptionRequest::Devices(ref users, ref read) => {
                 return self.ask_about(
                     Step::Devices(users.clone()),
-                    PeopleQuery::Devices { ids: &self.ids_of(users), with_use: expects_records },
+                    PeopleQuery::Devices { ids: &self.ids_of(users), with_use: true },
                     read,
                 );
             }

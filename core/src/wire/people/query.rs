@@ -33,7 +33,7 @@ pub(crate) enum PeopleQuery<'a> {
     /// of the last notices that were left out.
     Recipients { tenant: TenantId, room: &'a str, limit: u32, notices: &'a [u8] },
     /// The rows of the devices of each [`PersonId`](super::PersonId), as far as they fit.
-    /// An earlier replica ignores `with_use`.
+    /// A shard before release 4 ignores `with_use`, so an edge need not know of the upgrade yet.
     Devices { ids: &'a [u8], with_use: bool },
     /// A device's key package at this place, or else its last-resort one. The head has `older` for that.
     Package { tenant: TenantId, user: &'a str, place: u32, device: &'a [u8] },
