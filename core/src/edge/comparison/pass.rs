@@ -51,6 +51,8 @@ pub(super) enum Listing {
     /// The deletions that have passed another shard, which the first may have lost.
     NotedDeletions,
     Deletions,
+    /// The deletions once more, for their blocks. One that began during the pass may have missed a restored block.
+    LatestDeletions,
     BlocksOf(Deleted),
     /// A copy is read before the first shard, so that a concurrent change never makes it look newer.
     CopiedBlocks,
@@ -76,6 +78,10 @@ fn list(shard: ShardId, listing: Listing) -> Task {
     Task::List { shard, from: Vec::new(), listing }
 }
 
+fn list_blocks(shard: ShardId, deletion: &UserRow) -> Task {
+    Task::List { shard, from: deletion.person.into(), listing: Listing::BlocksOf(deletion.as_deleted()) }
+}
+
 /// The lowest stamp that takes effect lets every later change by the user win.
 fn end_block(shard: ShardId, row: UserRow) -> Task {
     Task::SetBlock { shard, row: UserRow { flag: false, time: row.time.saturating_add(1), ..row }, slot: 0 }
@@ -99,6 +105,9 @@ impl Pass {
         let home = self.home();
         let copies = &self.shards[1..];
         self.tasks = vec![Task::Finish(cluster)];
+        if forked.contains(&home) && !copies.is_empty() {
+            self.tasks.push(list(home, Listing::LatestDeletions));
+        }
         if !forked.is_empty() || self.record.has_repeats > 0 {
             self.tasks.extend(copies.iter().map(|copy| list(*copy, Listing::CopiedBlocks)));
             self.tasks.extend([list(home, Listing::Deletions), Task::Claim]);
@@ -120,9 +129,11 @@ impl Pass {
             Task::Finish(cluster) => {
                 store(Comparison { cluster: cluster.0.into(), is_claimed: 0, has_repeats: 0, ..self.record })
             }
-            Task::List { shard, from, listing: Listing::NotedDeletions | Listing::Deletions } => {
-                ask(*shard, RepairQuery::Rows { table: UserTable::Deletions, from, limit: DELETED_MAX })
-            }
+            Task::List {
+                shard,
+                from,
+                listing: Listing::NotedDeletions | Listing::Deletions | Listing::LatestDeletions,
+            } => ask(*shard, RepairQuery::Rows { table: UserTable::Deletions, from, limit: DELETED_MAX }),
             Task::List { shard, from, .. } => {
                 ask(*shard, RepairQuery::Rows { table: UserTable::Blocks, from, limit: ROWS_MAX })
             }
@@ -203,6 +214,12 @@ impl Pass {
                 self.list_next(shard, next, listing);
                 self.search_for(&rows);
             }
+            Listing::LatestDeletions => {
+                self.list_next(shard, next, listing);
+                for &shard in &self.shards {
+                    self.tasks.extend(rows.iter().map(|row| list_blocks(shard, row)));
+                }
+            }
             Listing::BlocksOf(deleted) => {
                 self.list_next(shard, next.filter(|key| key.starts_with(&deleted.person)), listing);
                 for row in rows {
@@ -240,13 +257,7 @@ impl Pass {
                 self.tasks.push(Task::Remains { shard, deleted, place: Vec::new() });
             }
 
-            for user in deletions.iter().map(UserRow::as_deleted) {
-                self.tasks.push(Task::List {
-                    shard,
-                    from: user.person.into(),
-                    listing: Listing::BlocksOf(user),
-                });
-            }
+            self.tasks.extend(deletions.iter().map(|row| list_blocks(shard, row)));
         }
     }
 
@@ -334,6 +345,18 @@ mod tests {
         };
         assert_eq!(listed_shards(HOME), [HOME, COPY]);
         assert_eq!(listed_shards(COPY), [COPY]);
+    }
+
+    #[test]
+    fn the_deletions_are_listed_again_after_blocks_may_have_been_restored() {
+        let mut pass = Pass::new(TenantId(1), vec![HOME, COPY]);
+        pass.begin(ClusterId(7), vec![HOME]);
+        pass.tasks.truncate(2);
+        let Some(Task::List { shard, from, listing }) = pass.tasks.pop() else { panic!("{pass:?}") };
+
+        pass.on_rows(shard, from, listing, vec![UserRow::default()], None);
+        let lists_blocks = |task: &&Task| matches!(task, Task::List { listing: Listing::BlocksOf(_), .. });
+        assert_eq!(pass.tasks.iter().filter(lists_blocks).count(), 2);
     }
 
     #[test]
