@@ -15,7 +15,7 @@ use crate::chat::rows::Tag;
 use crate::chat::rows::authors::has_text;
 use crate::chat::rows::people::id_key;
 use crate::chat::tables::{self, records};
-use crate::chat::{Chat, history};
+use crate::chat::{Chat, history, is_vault};
 use crate::machine::Unanswered;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
@@ -24,7 +24,9 @@ use crate::wire::chat::{Erase, JSON, Key, MessageEvent, Publish, USER_NAME_MAX};
 use crate::wire::codec::Put as _;
 use crate::wire::people::repair::{DELETED_MAX, Deleted, RemainsPlace, admin_command, member_body};
 use crate::wire::people::{Deletion, Quote, REPORTS, person_id};
-use crate::wire::rooms::{Action, Change, Finding, Guard, KIND_MEMBER, KIND_ROOM, Texts, Variant};
+use crate::wire::rooms::{
+    Action, Change, Finding, Guard, KIND_MEMBER, KIND_ROOM, Role, Subject, Texts, Variant,
+};
 
 /// The entries and members that one answer examines, so that it does not delay commits. A room counts as several.
 const STEPS_MAX: u32 = 2048;
@@ -142,7 +144,7 @@ impl Search<'_, '_> {
         for (user, row) in &members {
             if let Some(deleted) = self.deletion_of(user).filter(|_| row.role().is_member())
                 && self.chat.standing(source, id, user).is_some_and(|it| it.row.joined <= deleted.time.get())
-                && !self.put_departure(id, user, deleted)
+                && !self.put_departure(id, user, row.role(), deleted)
             {
                 return false;
             }
@@ -151,9 +153,14 @@ impl Search<'_, '_> {
         members.len() < MEMBERS_AT_ONCE
     }
 
-    fn put_departure(&mut self, id: RoomId, user: &str, deleted: Deleted) -> bool {
+    fn put_departure(&mut self, id: RoomId, user: &str, role: Role, deleted: Deleted) -> bool {
         let room = tables::room_name(&self.chat.forest, id);
         let epoch = self.chat.room_row(id).epoch;
+        if role == Role::Owner && is_vault(room) {
+            return self
+                .put(Action::Delete(Subject { tenant: self.tenant, room, user }, epoch), Guard::default());
+        }
+
         let body = member_body(user, "role", r#""none""#);
         let entry = Publish {
             tenant: self.tenant,
