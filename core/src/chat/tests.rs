@@ -1,6 +1,6 @@
 //! Tests of the whole state machine: one scenario per guarantee, and hazards by number.
 
-mod deletion_notes;
+mod deleted_users;
 pub(crate) mod disk;
 mod erase;
 mod export;

@@ -24,7 +24,7 @@ use crate::wire::chat::{Erase, JSON, Key, MessageEvent, Outcome, Publish};
 use crate::wire::codec::Reader;
 use crate::wire::people::repair::{Deleted, Repair};
 use crate::wire::people::{
-    AccountItem, Deletion, PeopleQuery, PersonChange, Place, REPORTS, RoomEffects, Search, Withdrawal,
+    AccountItem, Deletion, PeopleQuery, PersonChange, Place, REPORTS, RoomEffects, Scope, Search, Withdrawal,
     person_id,
 };
 use crate::wire::rooms::{
@@ -218,16 +218,14 @@ impl Deleter<'_> {
             job.shard_begun_in = Some(self.env.cluster());
         }
 
-        let Job { tenant, ref user, state: Deletion { place: from, mode, .. }, .. } = job;
+        let Job { tenant, ref user, state: Deletion { place: from, mode, id, .. }, .. } = job;
         let Some(&shard) = self.env.routing.shards_of(tenant).get(usize::from(from.shard.get())) else {
             return self.all.list_at(job.home, self.env.now.mono);
         };
         let search = if mode.erases() { Search::Erasure } else { Search::Departure };
-        if self.ask(
-            shard,
-            Purpose::Deletion(job.number),
-            PeopleQuery::Account { tenant, user, search, from, mode: Some(mode) },
-        ) {
+        let scope = Some(Scope { mode, deletion: id });
+        let query = PeopleQuery::Account { tenant, user, search, from, scope };
+        if self.ask(shard, Purpose::Deletion(job.number), query) {
             self.keep(job, Stage::Reading, STALLED);
         } else {
             self.keep(job, Stage::Waiting, PAUSE);
@@ -429,9 +427,13 @@ impl Deleter<'_> {
         }
     }
 
-    /// Whether a fork may have undone removals on the current shard that nobody has repeated.
+    /// Whether a fork may have undone removals on the current shard. An edge that has taken over relies on a finished
+    /// comparison, or else no takeover could ever resume in a cluster that has forked.
     fn may_have_lost_pages(&self, job: &Job) -> bool {
-        job.shard_begun_in != Some(self.env.cluster()) && !self.comparisons.is_current(self.env, job.tenant)
+        match job.shard_begun_in {
+            Some(cluster) => cluster != self.env.cluster(),
+            None => !self.comparisons.is_current(self.env, job.tenant),
+        }
     }
 
     fn await_removals(&mut self, mut job: Job, pending: u32, next: Option<(Place, u8)>) {

@@ -19,7 +19,7 @@ use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::global::Entry;
-use crate::wire::people::{AccountItem, Badge, DeletionMode, Place, RoomEffects, Search, person_id};
+use crate::wire::people::{AccountItem, Badge, DeletionMode, Place, RoomEffects, Scope, Search, person_id};
 use crate::wire::rooms::{Finding, KIND_ROOM, Role, fingerprint};
 
 const ITEMS_MAX: u32 = 200;
@@ -48,7 +48,7 @@ pub(super) fn answer(
     chat: &Chat,
     person: Person<'_>,
     search: Search,
-    mode: Option<DeletionMode>,
+    scope: Option<Scope>,
     at: Place,
     blocks: &mut dyn Blocks,
     page: Page<'_>,
@@ -56,22 +56,19 @@ pub(super) fn answer(
     let offset = page.answer.len();
     page.answer.put(at.as_bytes()).map_err(|_| Unanswered::Malformed)?;
 
-    let mode = mode.filter(|_| chat.rules().accounts);
+    let scope = scope.filter(|_| chat.rules().accounts);
+    let mode = scope.map(|it| it.mode);
     let mut walk = Walk { chat, person, search, mode, at, steps_left: STEPS_MAX, ahead: Vec::new(), page };
-    let source = &mut Source::new(blocks);
-    while match walk.at.phase {
-        0 => walk.profile(source) && walk.delayed_files(source),
-        1 => walk.memberships(source),
-        2 => walk.blocks(source),
-        _ => false,
-    } {
-        walk.at = Place { shard: at.shard, phase: walk.at.phase + 1, ..Place::default() };
-    }
 
+    // A fork of the first shard can revive a deletion that has passed this one. The name may have a new user by then.
+    let source = &mut Source::new(blocks);
+    let has_passed = search != Search::Export && scope.is_some_and(|it| chat.is_noted(source, person, it));
     source.check()?;
-    if walk.at.phase > 2 {
-        let mut budget = BlockBudget::new(blocks, BLOCKS_MAX);
-        or_partial(walk.rooms(&mut budget), budget.is_exhausted)?;
+
+    if has_passed {
+        walk.leave_shard();
+    } else {
+        walk.run(blocks)?;
     }
 
     walk.page.answer.patch(offset, walk.at.as_bytes());
@@ -95,6 +92,29 @@ impl Chat {
 
 /// Each phase returns whether it is complete.
 impl Walk<'_, '_> {
+    fn run(&mut self, blocks: &mut dyn Blocks) -> Result<(), Unanswered> {
+        let source = &mut Source::new(blocks);
+        while match self.at.phase {
+            0 => self.profile(source) && self.delayed_files(source),
+            1 => self.memberships(source),
+            2 => self.blocks(source),
+            _ => false,
+        } {
+            self.at = Place { shard: self.at.shard, phase: self.at.phase + 1, ..Place::default() };
+        }
+
+        source.check()?;
+        if self.at.phase > 2 {
+            let mut budget = BlockBudget::new(blocks, BLOCKS_MAX);
+            or_partial(self.rooms(&mut budget), budget.is_exhausted)?;
+        }
+        Ok(())
+    }
+
+    fn leave_shard(&mut self) {
+        self.at = Place::start_of(self.at.shard.get().saturating_add(1));
+    }
+
     #[inline(never)]
     fn put(&mut self, item: &AccountItem<'_>) -> bool {
         self.page.count < ITEMS_MAX && self.page.put_with(|out| item.encode(out))
@@ -255,7 +275,7 @@ impl Walk<'_, '_> {
 
     fn rooms(&mut self, blocks: &mut BlockBudget<'_>) -> Result<(), Unanswered> {
         if self.search == Search::Departure || self.texts(blocks)? {
-            self.at = Place::start_of(self.at.shard.get().saturating_add(1));
+            self.leave_shard();
         }
         Ok(())
     }

@@ -177,8 +177,8 @@ pub(super) fn answer(
 
     let source = &mut Source::new(blocks);
     match query {
-        PeopleQuery::Account { tenant, user, search, from, mode } => {
-            return account::answer(chat, Person { tenant, user }, search, mode, from, blocks, page);
+        PeopleQuery::Account { tenant, user, search, from, scope } => {
+            return account::answer(chat, Person { tenant, user }, search, scope, from, blocks, page);
         }
         PeopleQuery::Profiles { ids, marks_deleted } => {
             profiles::list(chat, source, ids, marks_deleted, page);

@@ -11,7 +11,7 @@ use crate::edge::upstream::{Answer, Question, Step};
 use crate::errors::ErrorCode;
 use crate::wire::chat::Key;
 use crate::wire::people::{
-    AccountItem, Deletion, DeletionMode, PeopleQuery, PersonChange, Place, RoomEffects, Search,
+    AccountItem, Deletion, DeletionMode, PeopleQuery, PersonChange, Place, RoomEffects, Scope, Search,
     decode_profile, names, person_id,
 };
 use crate::wire::rooms::{Action, Guard, Subject, Variant};
@@ -146,7 +146,7 @@ impl Call<'_> {
             user,
             search: Search::Export,
             from,
-            mode: Some(DeletionMode::default()),
+            scope: Some(Scope::default()),
         };
         self.ask_about(Step::Export { user: user.into(), reads: reads + 1 }, query, &linearizable())
     }
@@ -160,7 +160,7 @@ impl Call<'_> {
             user,
             search: Search::Export,
             from: end,
-            mode: None,
+            scope: None,
         };
         self.ask_about(Step::ExportCheck { user: user.into(), from, index }, query, &linearizable())
     }

@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 pub use self::command::PersonChange;
 pub(crate) use self::command::{Deletion, Hiding, Level, Place};
 pub(crate) use self::deletion_mode::{DeletionMode, RoomEffects};
-pub(crate) use self::query::{AccountItem, Notice, PeopleQuery, Recipient, Search};
+pub(crate) use self::query::{AccountItem, Notice, PeopleQuery, Recipient, Scope, Search};
 pub(crate) use self::quotes::Quote;
 pub use self::quotes::Withdrawal;
 use super::codec::{Malformed, Put, Reader};

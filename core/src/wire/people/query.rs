@@ -2,7 +2,8 @@
 
 use alloc::vec::Vec;
 
-use zerocopy::IntoBytes as _;
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, Immutable, IntoBytes, Unaligned};
 
 use super::{Badge, DeletionMode, Place, Profile, RoomEffects, decode_profile};
 use crate::pool::Full;
@@ -20,8 +21,8 @@ pub(crate) enum PeopleQuery<'a> {
     Blocks { tenant: TenantId, user: &'a str, after: &'a str, limit: u32 },
     /// The next [`Place`], and the [`AccountItem`]s before it. The head's thread fields are the number of room slots,
     /// and 1 if the shard takes a note of a deletion.
-    /// An edge that gives a mode knows the items of release 4. An earlier replica ignores the mode.
-    Account { tenant: TenantId, user: &'a str, search: Search, from: Place, mode: Option<DeletionMode> },
+    /// An edge that gives a scope knows the items of release 4. An earlier replica ignores the scope.
+    Account { tenant: TenantId, user: &'a str, search: Search, from: Place, scope: Option<Scope> },
     /// A user's [`Deletion`](super::Deletion) if there is one, and the names of the rooms that it has kept.
     /// With `rooms_after`, the name and the [`RoomEffects`] of each affected room precede those names. The head's thread
     /// fields are the number of affected rooms in the answer, and 1 if there are more.
@@ -49,6 +50,14 @@ pub(crate) enum Search {
     Erasure,
 }
 
+/// The deletion for which a user's data is searched. An export has the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, FromBytes, IntoBytes, Immutable, Unaligned)]
+#[repr(C)]
+pub(crate) struct Scope {
+    pub(crate) mode: DeletionMode,
+    pub(crate) deletion: U64,
+}
+
 impl<'a> PeopleQuery<'a> {
     /// Its kind, and the fields that all kinds have: a tenant, a name, a number and some bytes.
     fn fields(&self) -> (u8, TenantId, &str, u32, &[u8]) {
@@ -72,7 +81,7 @@ impl<'a> PeopleQuery<'a> {
     /// What release 4 appends to the bytes.
     fn suffix(&self) -> &[u8] {
         match self {
-            Self::Account { mode: Some(mode), .. } => mode.as_bytes(),
+            Self::Account { scope: Some(scope), .. } => scope.as_bytes(),
             Self::Deletion { rooms_after: Some(name), .. } => name.as_bytes(),
             _ => &[],
         }
@@ -111,7 +120,8 @@ impl<'a> PeopleQuery<'a> {
                     .ok_or(Malformed)?;
                 let mut rest = Reader::new(bytes);
                 let from = Place::decode(&mut rest)?;
-                Self::Account { tenant, user: name, search, from, mode: rest.u8().ok().map(DeletionMode) }
+                let scope = Scope::read_from_prefix(rest.rest()).ok().map(|(scope, _)| scope);
+                Self::Account { tenant, user: name, search, from, scope }
             }
             23 => {
                 let split = bytes.len().saturating_sub(number.saturating_sub(1) as usize);

@@ -1,0 +1,85 @@
+//! What a tenant's other shards do for a user's deletion after a fork.
+
+use zerocopy::IntoBytes as _;
+
+use super::misses::{ANN, encode};
+use super::*;
+use crate::store::rows::Source;
+use crate::types::RELEASE;
+use crate::wire::people::repair::{Deleted, RemainsPage, Repair, RepairQuery, UserTable};
+use crate::wire::people::{DeletionMode, PeopleQuery, PersonChange, Place, Scope, Search, person_id};
+use crate::wire::rooms::{Change, MemberList, RoomKind, Settings, Subject};
+
+const USER: Subject<'static> = Subject { room: "", ..ANN };
+const VAULT: &str = "tigerchat.vault.000102030405060708090a0b0c0d0e0f";
+
+fn deleted_at(time: u64) -> Deleted {
+    Deleted { person: person_id(TENANT, USER.user), time: time.into(), mode: DeletionMode::default() }
+}
+
+/// Notes a deletion of this time, and returns the times of the notes that the shard then has.
+fn note(shard: &mut Harness, time: u64) -> Vec<u64> {
+    let command = Repair::NoteDeletion(deleted_at(time)).command(USER);
+    assert_eq!(shard.run_from_disk(&command).error, None);
+
+    let mut times = Vec::new();
+    let source = &mut Source::new(&mut shard.disk);
+    shard.chat.scan_users(source, TENANT, UserTable::Deletions, &[], &mut |row| {
+        times.push(row.time);
+        true
+    });
+    times
+}
+
+fn ask(shard: &mut Harness, query: PeopleQuery<'_>) -> Vec<u8> {
+    let mut answer = Vec::new();
+    people::answer(&shard.chat, query, &mut shard.disk, &mut answer).unwrap();
+    answer
+}
+
+#[test]
+fn only_a_later_deletion_replaces_a_note() {
+    let shard = &mut Harness::of_release(RELEASE);
+    assert_eq!([20, 10, 30].map(|time| note(shard, time)), [[20], [20], [30]]);
+}
+
+#[test]
+fn a_revived_deletion_finds_nothing_on_a_shard_that_it_has_passed() {
+    let shard = &mut Harness::of_release(RELEASE);
+    note(shard, 20);
+    let block = PersonChange::Block { user: "eve", is_on: true, stamp: 25 };
+    assert_eq!(shard.run_from_disk(&encode(Action::Person(USER, block), None)).error, None);
+
+    let items_for = |deletion: u64| {
+        let query = PeopleQuery::Account {
+            tenant: TENANT,
+            user: USER.user,
+            search: Search::Departure,
+            from: Place::start_of(1),
+            scope: Some(Scope { deletion: deletion.into(), ..Scope::default() }),
+        };
+        AnswerHead::decode(&mut Reader::new(&ask(shard, query))).unwrap().count
+    };
+    assert_eq!([10, 20, 30].map(items_for), [0, 0, 1]);
+}
+
+#[test]
+fn a_vault_that_a_fork_has_brought_back_is_deleted() {
+    let shard = &mut Harness::of_release(RELEASE);
+    let mut list = Vec::new();
+    let members = MemberList::encode([], &mut list).unwrap();
+    let create = Change::Create { kind: RoomKind::Private, settings: Settings::default(), members };
+    let command = shard.changing(Subject { room: VAULT, ..USER }, 0, create, None);
+    assert_eq!(shard.run_from_disk(&command).error, None);
+
+    let deleted = [deleted_at(shard.at().time + SECOND)];
+    let query = RepairQuery::Remains { deleted: deleted.as_bytes(), place: &[], salt: [0; 16] }.to_bytes();
+    let answer = ask(shard, PeopleQuery::Repair { tenant: TENANT, query: &query });
+    let mut items = Reader::new(&answer);
+    AnswerHead::decode(&mut items).unwrap();
+    for command in RemainsPage::decode(items).unwrap().commands {
+        assert_eq!(shard.run_from_disk(command).error, None);
+    }
+
+    assert!(shard.chat.rooms.find(&shard.chat.forest, TENANT, VAULT).is_none());
+}
