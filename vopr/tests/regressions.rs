@@ -41,6 +41,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_049_010_246, "a client's edge is minutes behind a full key table"),
         (180_049_012_782, "a new primary that knows too few clocks continues a late entry's time"),
         (180_050_005_032, "an edge lists devices before it has learned of an upgrade"),
+        (180_050_009_521, "a copy that has no entry of its room's creation is deleted"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }
@@ -138,6 +139,7 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_049_007_990, "a comparison meets the later copy of a repeated block during a deletion"),
     (180_049_011_680, "a deletion that a fork has kept is still running after the comparison"),
     (180_050_005_515, "a comparison finds the note of a later deletion while the earlier one runs"),
+    (180_050_010_600, "the lost side of a recovery completes a split that the new directory has cancelled"),
 ];
 
 #[test]

@@ -1,10 +1,11 @@
 //! The `cluster-ownership` checker (I59): only the shard that has a room's bucket creates or extends it, and every cached
 //! log of the directory is a prefix of the longest with the same last recovery and as many compactions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use io_sim::cluster::record::{ClientEvent, Record};
-use tigerchat_core::directory::{DirectoryLog, SplitStage};
+use tigerchat_core::directory::{Directory, DirectoryLog, SplitStage};
+use tigerchat_core::shard::splits::Split;
 use tigerchat_core::types::{ClusterId, ShardId, TenantId};
 
 use super::{Checker, DIRECTORY, Run, bucket_of, require};
@@ -13,20 +14,30 @@ use super::{Checker, DIRECTORY, Run, bucket_of, require};
 pub(super) struct Ownership {
     rooms: BTreeMap<(TenantId, String), ShardId>,
     longest: BTreeMap<(Option<ClusterId>, u64), Vec<u8>>,
-    /// The new shards of the splits that any version of the directory has let serve.
-    serving: BTreeSet<ShardId>,
+    /// The splits whose new shard any version of the directory has let serve.
+    serving: Vec<Split>,
 }
 
 impl Ownership {
-    /// Whether the open split has given a room to this shard, in a change that a fork of the directory has lost. Edges on
-    /// the lost side still follow that change.
+    fn note_splits(&mut self, directory: &Directory) {
+        for split in directory.splits() {
+            if !self.serving.contains(split) {
+                self.serving.push(*split);
+            }
+        }
+    }
+
+    /// Whether a split has given a room to this shard, in a change that a fork of the directory has lost. The lost side
+    /// still follows that change, even if the new directory has cancelled the split.
     fn has_moved_unseen(&self, run: &Run, tenant: TenantId, room: &str, shard: ShardId) -> bool {
-        run.directory.open_split().map(|it| it.split).is_some_and(|split| {
+        let is_open = run.directory.open_split().is_some_and(|it| it.split.to == shard);
+        let is_lost = run.forks.of_directory > 0 && run.directory.splits().iter().all(|it| it.to != shard);
+        let moves_room = |split: &Split| {
             (split.tenant, split.to) == (tenant, shard)
-                && self.serving.contains(&shard)
                 && run.owner(tenant, room) == Some(split.from)
                 && (split.span.0..=split.span.1).contains(&(bucket_of(room) as u16))
-        })
+        };
+        (is_open || is_lost) && self.serving.iter().any(moves_room)
     }
 }
 
@@ -54,7 +65,7 @@ impl Checker for Ownership {
 
     fn check(&mut self, run: &Run, record: &Record) -> Result<(), String> {
         if let Record::Directory(directory) = record {
-            self.serving.extend(directory.splits().iter().map(|it| it.to));
+            self.note_splits(directory);
         }
 
         // A fork of the directory can lose the change that let a split's new shard serve, which is then made again.
@@ -88,7 +99,7 @@ impl Checker for Ownership {
             Record::Cached { machine, log } => {
                 let decoded = DirectoryLog::decode(log).ok();
                 // The lost side of a fork of the directory shows only in these copies.
-                self.serving.extend(decoded.iter().flat_map(|it| it.directory().splits()).map(|it| it.to));
+                decoded.iter().for_each(|it| self.note_splits(it.directory()));
 
                 let recovery =
                     decoded.as_ref().and_then(|it| Some(it.directory().forks_of(DIRECTORY).last()?.fork.id));

@@ -38,6 +38,8 @@ pub(super) struct Region {
     reached_before_restore: BTreeSet<Id>,
     /// For each room, the entries whose effects a peer's state may have brought.
     sent_as_state: BTreeMap<String, BTreeSet<Id>>,
+    /// The room of each name that each peer has last sent to it.
+    offered: BTreeMap<String, BTreeMap<usize, Id>>,
 }
 
 /// What a restore brings back.
@@ -55,6 +57,8 @@ pub(super) struct RoomCopy {
     name: String,
     /// The id of the entry that created the room, which tells rooms of one name apart.
     pub(super) room: Option<Id>,
+    /// The rooms that it may be a copy of. If it was made from a peer's state, it may have no entry that tells.
+    sources: Vec<Id>,
     pub(super) epoch: u64,
     pub(super) first: u64,
     /// The peers that have confirmed a position.
@@ -236,8 +240,15 @@ impl Run {
         match event {
             GlobalEvent::Created { room, epoch } => {
                 let name = format!("{room} in {}", REGIONS[at]);
-                copies
-                    .insert(room.clone(), RoomCopy { name, epoch: *epoch, first: 1, ..RoomCopy::default() });
+                let sources =
+                    region.offered.get(room).into_iter().flat_map(|it| it.values().copied()).collect();
+                let copy = RoomCopy { name, sources, epoch: *epoch, first: 1, ..RoomCopy::default() };
+                copies.insert(room.clone(), copy);
+            }
+            GlobalEvent::Exported { room, to } => {
+                if let Some(id) = copies.get(room).and_then(|it| it.room) {
+                    self.regions[*to].offered.entry(room.clone()).or_default().insert(at, id);
+                }
             }
             GlobalEvent::Appended { room, entry } | GlobalEvent::Rewritten { room, entry } => {
                 self.store(at, room, entry);
@@ -264,7 +275,9 @@ impl Run {
                 copy.expect("an immutable room stays").is_immutable = true;
             }
             GlobalEvent::DeletionRequested { room } => {
-                self.condemned.extend(copies[room].room.map(|it| (it, at)));
+                let copy = &copies[room];
+                let rooms = if copy.room.is_some() { copy.room.as_slice() } else { &copy.sources };
+                self.condemned.extend(rooms.iter().map(|it| (*it, at)));
             }
             GlobalEvent::Deleted { room } => {
                 let deleted = copies.remove(room).and_then(|it| it.room);
