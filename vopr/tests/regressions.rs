@@ -140,6 +140,7 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_049_011_680, "a deletion that a fork has kept is still running after the comparison"),
     (180_050_005_515, "a comparison finds the note of a later deletion while the earlier one runs"),
     (180_050_010_600, "the lost side of a recovery completes a split that the new directory has cancelled"),
+    (180_050_017_537, "an unlinked link's older database maps a sequence that a restore has given out again"),
 ];
 
 #[test]

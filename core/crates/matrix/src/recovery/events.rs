@@ -236,10 +236,8 @@ async fn match_sent(cx: &Context, survey: &Survey, event: &Event, entries: &mut 
     let mapping = match entries.iter().find(|it| it.seq == seq) {
         Some(entry) if is_passed && (entry.erased || !shows(cx, event, entry)) => return Ok(()),
         Some(entry) if shows(cx, event, entry) => {
-            // An ending link keeps its position after a fork, so it may still have a mapping of the lost history.
-            if is_passed {
-                drop_lost_mapping(cx, seq, event);
-            }
+            // An ending link is not verified after a fork, so it may still have a mapping of the lost history.
+            drop_lost_mapping(cx, seq, event);
             Mapping { reaction: reaction_in(cx, event), ..mapping_for(entry) }
         }
         None if !sending::has_mark(cx, event) => return Ok(()),
