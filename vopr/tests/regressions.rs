@@ -42,6 +42,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_049_012_782, "a new primary that knows too few clocks continues a late entry's time"),
         (180_050_005_032, "an edge lists devices before it has learned of an upgrade"),
         (180_050_009_521, "a copy that has no entry of its room's creation is deleted"),
+        (180_050_022_791, "an edge whose clock is ahead opens a direct room at a full key table"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }
