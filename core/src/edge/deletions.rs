@@ -223,7 +223,7 @@ impl Deleter<'_> {
             return self.all.list_at(job.home, self.env.now.mono);
         };
         let search = if mode.erases() { Search::Erasure } else { Search::Departure };
-        let scope = Some(Scope { mode, deletion: id });
+        let scope = Some(Scope { mode, deletion: id, now: self.env.now.wall.0.into() });
         let query = PeopleQuery::Account { tenant, user, search, from, scope };
         if self.ask(shard, Purpose::Deletion(job.number), query) {
             self.keep(job, Stage::Reading, STALLED);

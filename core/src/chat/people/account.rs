@@ -310,7 +310,9 @@ impl Walk<'_, '_> {
             self.at.slot = (id.0 + 1).into();
             self.at.next = 0.into();
         }
-        Ok(true)
+
+        // A kept room uses up the steps. It is then stored before the shard gets its note, which hides it from later searches.
+        Ok(self.steps_left > 0)
     }
 
     fn entries(&mut self, id: RoomId, blocks: &mut BlockBudget<'_>) -> Result<bool, Unanswered> {

@@ -13,6 +13,7 @@ use crate::chat::tables::{self, ChangeRow, Row as _};
 use crate::shard::map::{DIRECTORY_ROOM, RANGES_ROOM, SYSTEM};
 use crate::store::rows::{Bytes, Source, concat};
 use crate::types::TenantId;
+use crate::wire::people::PersonId;
 use crate::wire::webhooks::webhook_of;
 
 /// What one op examines at most: slots, the rooms among them that it removes, and rows.
@@ -117,6 +118,9 @@ impl Chat {
                     return false;
                 }
                 left -= 1;
+                if self.keeps_note(tag, rest) {
+                    return true;
+                }
                 steps.push(Step::Remove(concat(&[&prefix, rest])));
                 if matches!(tag, Tag::Queued) {
                     steps.push(Step::Unqueue);
@@ -125,6 +129,11 @@ impl Chat {
             },
         );
         Some(next)
+    }
+
+    /// Whether a row is the note of a user's deletion, which both sides of a split still need. Only a note's key has a name.
+    fn keeps_note(&self, tag: Tag, key: &[u8]) -> bool {
+        matches!(tag, Tag::Deletion) && key.len() > size_of::<PersonId>() && !self.has_left(tenant_of(key))
     }
 
     pub(super) fn shed(&mut self, id: RoomId) {

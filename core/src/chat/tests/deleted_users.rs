@@ -6,6 +6,7 @@ use super::misses::{ANN, encode};
 use super::*;
 use crate::store::rows::Source;
 use crate::types::RELEASE;
+use crate::wire::chat::ANSWER_HEAD;
 use crate::wire::people::repair::{Deleted, RemainsPage, Repair, RepairQuery, UserTable};
 use crate::wire::people::{DeletionMode, PeopleQuery, PersonChange, Place, Scope, Search, person_id};
 use crate::wire::rooms::{Change, MemberList, RoomKind, Settings, Subject};
@@ -50,17 +51,37 @@ fn a_revived_deletion_finds_nothing_on_a_shard_that_it_has_passed() {
     let block = PersonChange::Block { user: "eve", is_on: true, stamp: 25 };
     assert_eq!(shard.run_from_disk(&encode(Action::Person(USER, block), None)).error, None);
 
-    let items_for = |deletion: u64| {
+    let mut items_for = |deletion: u64, now: u64| {
         let query = PeopleQuery::Account {
             tenant: TENANT,
             user: USER.user,
             search: Search::Departure,
             from: Place::start_of(1),
-            scope: Some(Scope { deletion: deletion.into(), ..Scope::default() }),
+            scope: Some(Scope { deletion: deletion.into(), now: now.into(), ..Scope::default() }),
         };
         AnswerHead::decode(&mut Reader::new(&ask(shard, query))).unwrap().count
     };
-    assert_eq!([10, 20, 30].map(items_for), [0, 0, 1]);
+    assert_eq!([10, 20, 30].map(|deletion| items_for(deletion, 40)), [0, 0, 1]);
+    assert_eq!([10, 20].map(|deletion| items_for(deletion, 15)), [1, 0], "the note is from the future");
+}
+
+#[test]
+fn a_kept_room_is_not_on_the_page_that_a_note_follows() {
+    let shard = &mut Harness::of_release(RELEASE);
+    let settings = Settings { is_immutable: true, ..Settings::default() };
+    let create = Change::Create { kind: RoomKind::Open, settings, members: MemberList::default() };
+    assert_eq!(shard.run_from_disk(&shard.changing(ANN, 0, create, None)).error, None);
+    assert_eq!(shard.run_from_disk(&shard.sending(ANN, 0, None)).error, None);
+
+    let mut end_of_page = |from| {
+        let scope = Some(Scope { mode: DeletionMode::erasing(true), ..Scope::default() });
+        let query =
+            PeopleQuery::Account { tenant: TENANT, user: USER.user, search: Search::Erasure, from, scope };
+        Place::decode(&mut Reader::new(&ask(shard, query)[ANSWER_HEAD..])).unwrap()
+    };
+    let after_room = end_of_page(Place::start_of(1));
+    assert_eq!(after_room.shard.get(), 1);
+    assert_eq!(end_of_page(after_room), Place::start_of(2));
 }
 
 #[test]

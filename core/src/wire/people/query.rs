@@ -56,6 +56,8 @@ pub(crate) enum Search {
 pub(crate) struct Scope {
     pub(crate) mode: DeletionMode,
     pub(crate) deletion: U64,
+    /// The edge's time, in Unix nanoseconds.
+    pub(crate) now: U64,
 }
 
 impl<'a> PeopleQuery<'a> {

@@ -237,6 +237,9 @@ async fn match_sent(cx: &Context, survey: &Survey, event: &Event, entries: &mut 
         Some(entry) if is_passed && (entry.erased || !shows(cx, event, entry)) => return Ok(()),
         Some(entry) if shows(cx, event, entry) => {
             // An ending link is not verified after a fork, so it may still have a mapping of the lost history.
+            if let Some(lost) = cx.mapping(seq).filter(|it| !it.has_chain(&entry.chain)) {
+                cx.drop_mapping(seq, &lost);
+            }
             drop_lost_mapping(cx, seq, event);
             Mapping { reaction: reaction_in(cx, event), ..mapping_for(entry) }
         }

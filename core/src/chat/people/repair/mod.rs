@@ -126,8 +126,11 @@ impl Chat {
     }
 
     /// Whether a deletion has passed this shard. A later one begins only after it, or takes its work over.
+    /// A note from the future is of a history whose clock was wrong, and may be older than the deletion.
     pub(super) fn is_noted(&self, source: &mut Source<'_>, person: Person<'_>, scope: Scope) -> bool {
-        self.noted_deletion(source, person).is_some_and(|note| note.id.get() >= scope.deletion.get())
+        let own = scope.deletion.get();
+        let covering = own..=scope.now.get().max(own);
+        self.noted_deletion(source, person).is_some_and(|note| covering.contains(&note.id.get()))
     }
 
     /// A fork of the first shard can revive an earlier deletion. The note is then the last record of the later one.

@@ -156,7 +156,9 @@ impl Search<'_, '_> {
     fn put_departure(&mut self, id: RoomId, user: &str, role: Role, deleted: Deleted) -> bool {
         let room = tables::room_name(&self.chat.forest, id);
         let epoch = self.chat.room_row(id).epoch;
-        if role == Role::Owner && is_vault(room) {
+        // Version 0.1.2 let a global or immutable room have the name of a vault.
+        let is_deletable = self.chat.require_home(id).and(self.chat.require_mutable(id)).is_ok();
+        if role == Role::Owner && is_vault(room) && is_deletable {
             return self
                 .put(Action::Delete(Subject { tenant: self.tenant, room, user }, epoch), Guard::default());
         }
