@@ -169,6 +169,12 @@ impl Deleter<'_> {
         {
             self.all
                 .take(&|job| job.tenant == tenant && job.stage == Stage::Waiting && job.state.id < state.id);
+
+            // A split has moved the queue. The other job's end would only list its own shard again.
+            if self.all.jobs.iter().any(|job| job.tenant == tenant && job.home != home) {
+                self.list_soon(home);
+            }
+
             if self.all.jobs.iter().all(|job| job.tenant != tenant) {
                 let age = Duration::from_nanos(self.env.now.wall.0.saturating_sub(state.id.get()));
                 let due = self.env.now.mono.after(if state.step == 0 {

@@ -29,6 +29,21 @@ pub(super) fn finished(harness: &mut Harness, server: &mut User) -> Value {
 }
 
 #[test]
+fn a_deletion_continues_after_a_split_has_moved_its_queue() {
+    let harness = &mut shards::harness(&[1]);
+    let mut server = harness.user(1, "server");
+    server.ok(harness, "user_delete", json!({"user": "ada"}));
+    harness.pass(100);
+
+    // The second order stands for the queue that the new first shard has copied.
+    shards::finish_upgrade(harness, &[2]);
+    harness.pass(100);
+    let mut server = harness.user(1, "server");
+    server.ok(harness, "user_delete", json!({"user": "ada"}));
+    assert_eq!(finished(harness, &mut server)["shard"], 2);
+}
+
+#[test]
 fn an_export_and_a_deletion_cover_all_shards_and_name_what_is_kept() {
     let harness = &mut shards::harness(&[1, 2, 3]);
     let (mut ada, mut server) = (harness.user(0, "ada"), harness.user(1, "server"));
