@@ -142,6 +142,7 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_050_005_515, "a comparison finds the note of a later deletion while the earlier one runs"),
     (180_050_010_600, "the lost side of a recovery completes a split that the new directory has cancelled"),
     (180_050_017_537, "an unlinked link's older database maps a sequence that a restore has given out again"),
+    (180_051_000_770, "the operator's growth leaves no space for the table of global rooms"),
 ];
 
 #[test]
