@@ -43,6 +43,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_050_005_032, "an edge lists devices before it has learned of an upgrade"),
         (180_050_009_521, "a copy that has no entry of its room's creation is deleted"),
         (180_050_022_791, "an edge whose clock is ahead opens a direct room at a full key table"),
+        (180_051_013_454, "a push of the inbox arrives after the entry that has removed its user"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }

@@ -177,6 +177,25 @@ fn a_visitor_reads_a_parent_for_one_reply_and_again_on_turning_out_to_be_a_membe
 }
 
 #[test]
+fn a_push_from_before_the_users_removal_does_not_make_replies_unread() {
+    let mut state = TimelineState::new("a", TimelineOptions::default(), "bob");
+    state.set_features(&["attention".into()]);
+    state.begin_load();
+    state.reset(page(5, 5));
+
+    let mut removal = message(6);
+    removal["kind"] = json!(5);
+    removal["body"] = json!({"user": "bob", "role": "none"});
+    state.apply(parse(removal));
+    state.on_event(Event::Output(&Output::Inbox("a".into(), Some(parse(json!({"head": 5}))))));
+
+    let mut reply = message(7);
+    reply["parent"] = json!(5);
+    state.apply(parse(reply));
+    assert_eq!(state.value().messages[0].unread_replies, 0);
+}
+
+#[test]
 fn unread_replies_are_read_again_if_the_connection_broke_before_the_subscription_was_live() {
     let mut page = page(5, 5);
     page.messages[0].unread_replies = 1;

@@ -108,6 +108,8 @@ pub(super) struct TimelineState {
     room: String,
     own: OwnWrites,
     standing: Standing,
+    /// The last entry that may have changed the user's role. An older push of the inbox says nothing about it.
+    standing_since: u64,
     features: Vec<String>,
     is_client_in_background: bool,
     /// The subscription has caught up or been interrupted before.
@@ -150,7 +152,7 @@ impl Model for TimelineState {
                 effect.is_changed = self.on_written(*ticket, outcome);
             }
             Event::Output(Output::Inbox(room, state)) if *room == self.room => {
-                if state.is_some() {
+                if state.as_ref().is_some_and(|it| it.head >= self.standing_since) {
                     self.standing.on_membership(&mut self.outdated);
                 }
                 effect.wakes = true;
@@ -313,6 +315,7 @@ impl TimelineState {
         self.received = seq;
         self.was_live = false;
         self.standing = Standing::Unknown;
+        self.standing_since = seq;
     }
 
     /// Markers are missed even if the connection broke before the subscription was first live.
@@ -484,6 +487,7 @@ impl TimelineState {
     pub(super) fn apply(&mut self, entry: Entry) -> Option<Stale> {
         let (seq, stale) = (entry.seq, self.apply_to_target(&entry));
         if entry.kind == EntryKind::Member && is_about(&entry, &self.own.user) {
+            self.standing_since = seq;
             self.on_role_change();
         }
 
