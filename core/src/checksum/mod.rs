@@ -43,8 +43,8 @@ pub(crate) fn sha256<const N: usize>(parts: [&[u8]; N]) -> [u8; 32] {
 /// A fast hash for simulations. Every step is reversible, so a change within one word is always detected.
 #[must_use]
 pub fn fingerprint(parts: &[&[u8]]) -> u64 {
-    // The processor works on all lanes at once.
-    let mut lanes = [FACTOR; 4];
+    // The processor works on all lanes at once. They start apart, because two equal lanes would cancel in the last step.
+    let mut lanes = [1, 2, 3, 4].map(|lane| FACTOR.wrapping_mul(lane));
 
     for part in parts {
         let mut rest = *part;
@@ -77,18 +77,28 @@ fn mix(state: u64, word: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use alloc::collections::BTreeSet;
+    use alloc::vec;
 
     use super::fingerprint;
 
     #[test]
     fn the_cheap_checksum_tells_all_flips_of_up_to_two_bits_apart() {
-        let mut seen = BTreeSet::from([fingerprint(&[&[0; 76]])]);
-        for first in 0..608 {
-            for second in first..608 {
-                let mut bytes = [0; 76];
+        // Whole stripes alone, and with a tail.
+        for len in [64, 76] {
+            assert_flips_differ(len);
+        }
+    }
+
+    fn assert_flips_differ(len: usize) {
+        let zeros = vec![0; len];
+        let mut seen = BTreeSet::from([fingerprint(&[&zeros])]);
+
+        for first in 0..len * 8 {
+            for second in first..len * 8 {
+                let mut bytes = zeros.clone();
                 bytes[first / 8] |= 1 << (first % 8);
                 bytes[second / 8] |= 1 << (second % 8);
-                assert!(seen.insert(fingerprint(&[&bytes])), "bits {first} and {second}");
+                assert!(seen.insert(fingerprint(&[&bytes])), "bits {first} and {second} of {len} bytes");
             }
         }
     }
