@@ -319,7 +319,8 @@ impl Deleter<'_> {
             return support.is_loaded().then_some(0);
         }
 
-        let mut withdrawal = Withdrawal { bars_late_reports: true, ..Withdrawal::default() };
+        let mut withdrawal =
+            Withdrawal { seq: job.state.id.get(), bars_late_reports: true, ..Withdrawal::default() };
         self.env.random.fill_bytes(&mut withdrawal.salt);
         self.submit(shard, job, withdrawal.action(job.tenant, &job.user), None).then_some(1)
     }

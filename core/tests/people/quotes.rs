@@ -1,5 +1,7 @@
 //! The copy of a message in its report.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use tigerchat_core::chat::Limits;
 use tigerchat_core::edge::EdgeLimits;
@@ -7,9 +9,9 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::EdgeEvent;
 use tigerchat_core::shard::map::bucket_of;
 use tigerchat_core::types::TenantId;
-use tigerchat_core::wire::PersonChange;
 use tigerchat_core::wire::chat::{Command, Erase};
 use tigerchat_core::wire::rooms::{Action, Context, RoomCommand, Subject};
+use tigerchat_core::wire::{PersonChange, Withdrawal};
 
 use super::delete_ada;
 use crate::edge::shards::{self, room};
@@ -255,4 +257,22 @@ fn the_authors_deletion_takes_the_quotes_off_the_disks() {
 
     delete_ada(harness, json!({"erase": true}));
     purges::assert_purged_after(harness, TIME_MS);
+}
+
+#[test]
+fn a_revived_deletion_leaves_the_quotes_of_the_names_next_user() {
+    let harness = &mut quoting(harness());
+    let deletion = delete_ada(harness, json!({"erase": true}));
+    harness.pass_in_steps(6_100, Duration::from_millis(100));
+    report(harness, "open", "threat");
+
+    let id = deletion["time"].as_str().unwrap().parse().unwrap();
+    let repeat = Withdrawal { seq: id, bars_late_reports: true, ..Withdrawal::default() };
+    harness.cluster.register();
+    let outcome = harness.cluster.request_encoded(&repeat.command(TenantId(1), "ada")).unwrap()[0];
+    assert!(outcome.error.is_none() && Withdrawal::is_complete(&outcome), "{outcome:?}");
+    assert_eq!(reported(harness, "quote"), json!(["threat"]));
+
+    delete_ada(harness, json!({"erase": true}));
+    assert!(!reported(harness, "quote").to_string().contains("threat"));
 }

@@ -18,7 +18,7 @@ use crate::types::TenantId;
 use crate::wire::people::{Deletion, DeletionMode, PersonId, person_id};
 use crate::wire::rooms::Subject;
 
-pub(super) const RESULT_KEPT: u64 = 30 * 86_400 * SECOND;
+pub(in crate::chat) const RESULT_KEPT: u64 = 30 * 86_400 * SECOND;
 /// The most kept rooms in an answer, and the most tenants.
 const KEPT_PAGE: u32 = 1_000;
 const TENANTS_MAX: u32 = 16;

@@ -15,6 +15,7 @@ mod titles;
 
 use alloc::vec::Vec;
 
+pub(super) use self::deletion::RESULT_KEPT;
 use super::answer::{begin, refuse};
 use super::ids::Person;
 use super::{Chat, Done, Turn};
@@ -134,7 +135,11 @@ impl Chat {
             PersonChange::Affect { deletion, room, .. } => {
                 self.effects_on(source, person, deletion, room);
             }
-            PersonChange::Backfill(_) | PersonChange::MarkQuoted | PersonChange::Withdraw(_) => return,
+            PersonChange::Withdraw(ref withdrawal) => {
+                self.repeats_withdrawal(source, subject, withdrawal);
+                return;
+            }
+            PersonChange::Backfill(_) | PersonChange::MarkQuoted => return,
         }
 
         self.deletion(source, person);

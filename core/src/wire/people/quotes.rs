@@ -63,6 +63,7 @@ pub struct Withdrawal<'a> {
     /// The empty name stands for all entries of the command's user.
     pub room: &'a str,
     pub epoch: u64,
+    /// With the empty name, the id of the user's deletion.
     pub seq: u64,
     pub salt: [u8; 16],
     /// Wipes the report from the disks at once.
@@ -82,6 +83,10 @@ impl<'a> Withdrawal<'a> {
     #[must_use]
     pub fn is_complete(outcome: &Outcome) -> bool {
         outcome.seq == 0
+    }
+
+    pub(crate) fn deletion(&self) -> Option<u64> {
+        self.room.is_empty().then_some(self.seq)
     }
 
     pub(crate) fn action(self, tenant: TenantId, user: &'a str) -> Action<'a> {
