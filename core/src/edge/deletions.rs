@@ -224,6 +224,10 @@ impl Deleter<'_> {
             job.shard_begun_in = Some(self.env.cluster());
         }
 
+        if job.state.is_done() {
+            self.note_withdrawal(&job);
+        }
+
         let Job { tenant, ref user, state: Deletion { place: from, mode, id, .. }, .. } = job;
         let Some(&shard) = self.env.routing.shards_of(tenant).get(usize::from(from.shard.get())) else {
             return self.all.list_at(job.home, self.env.now.mono);
@@ -319,8 +323,12 @@ impl Deleter<'_> {
             return support.is_loaded().then_some(0);
         }
 
-        let mut withdrawal =
-            Withdrawal { seq: job.state.id.get(), bars_late_reports: true, ..Withdrawal::default() };
+        let mut withdrawal = Withdrawal {
+            epoch: self.env.now.wall.0,
+            seq: job.state.id.get(),
+            bars_late_reports: true,
+            ..Withdrawal::default()
+        };
         self.env.random.fill_bytes(&mut withdrawal.salt);
         self.submit(shard, job, withdrawal.action(job.tenant, &job.user), None).then_some(1)
     }
@@ -357,8 +365,17 @@ impl Deleter<'_> {
         self.submit(shard, job, Action::Entry(entry, change), Some(guard))
     }
 
-    fn note(&mut self, shard: ShardId, job: &Job) -> bool {
-        let subject = Subject { tenant: job.tenant, room: "", user: &job.user };
+    /// Notes the withdrawal only once the deletion is done, because until then a report can quote one of the user's messages.
+    fn note_withdrawal(&mut self, job: &Job) {
+        if let Ok(shard) = self.env.routing.route(job.tenant, REPORTS)
+            && self.promise_of_withdrawal(shard).is_some()
+        {
+            self.note(shard, job, REPORTS);
+        }
+    }
+
+    fn note(&mut self, shard: ShardId, job: &Job, room: &str) -> bool {
+        let subject = Subject { tenant: job.tenant, room, user: &job.user };
         let deleted = Deleted {
             person: person_id(job.tenant, &job.user),
             time: job.state.id,
@@ -452,7 +469,7 @@ impl Deleter<'_> {
                 self.store(job);
             }
             Some(_) if job.completes.is_some() => {
-                let is_sent = job.completes.take().is_some_and(|shard| self.note(shard, &job));
+                let is_sent = job.completes.take().is_some_and(|shard| self.note(shard, &job, ""));
                 self.await_removals(job, is_sent.into(), next.filter(|_| is_sent));
             }
             Some((place, percent)) => {

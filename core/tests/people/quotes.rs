@@ -259,20 +259,50 @@ fn the_authors_deletion_takes_the_quotes_off_the_disks() {
     purges::assert_purged_after(harness, TIME_MS);
 }
 
+/// Sends the withdrawal of the deletion of ada that has this id, until it is complete.
+fn withdraw_for_deletion(harness: &mut Harness, id: u64) {
+    harness.cluster.register();
+    let withdrawal =
+        Withdrawal { epoch: u64::MAX, seq: id, bars_late_reports: true, ..Withdrawal::default() };
+
+    let is_complete = (0..3).any(|_| {
+        let outcome = harness.cluster.request_encoded(&withdrawal.command(TenantId(1), "ada")).unwrap()[0];
+        assert_eq!(outcome.error, None);
+        Withdrawal::is_complete(&outcome)
+    });
+    assert!(is_complete);
+}
+
+fn outlast_the_bar_of_late_reports(harness: &mut Harness) {
+    harness.pass_in_steps(6_100, Duration::from_millis(100));
+}
+
 #[test]
 fn a_revived_deletion_leaves_the_quotes_of_the_names_next_user() {
     let harness = &mut quoting(harness());
     let deletion = delete_ada(harness, json!({"erase": true}));
-    harness.pass_in_steps(6_100, Duration::from_millis(100));
+    outlast_the_bar_of_late_reports(harness);
     report(harness, "open", "threat");
 
-    let id = deletion["time"].as_str().unwrap().parse().unwrap();
-    let repeat = Withdrawal { seq: id, bars_late_reports: true, ..Withdrawal::default() };
-    harness.cluster.register();
-    let outcome = harness.cluster.request_encoded(&repeat.command(TenantId(1), "ada")).unwrap()[0];
-    assert!(outcome.error.is_none() && Withdrawal::is_complete(&outcome), "{outcome:?}");
-    assert_eq!(reported(harness, "quote"), json!(["threat"]));
+    // The lower id stands for an earlier deletion that this one has replaced.
+    let id: u64 = deletion["time"].as_str().unwrap().parse().unwrap();
+    for revived in [id, id - 1] {
+        withdraw_for_deletion(harness, revived);
+        assert_eq!(reported(harness, "quote"), json!(["threat"]));
+    }
 
     delete_ada(harness, json!({"erase": true}));
+    assert!(!reported(harness, "quote").to_string().contains("threat"));
+}
+
+#[test]
+fn a_deletion_that_is_still_running_withdraws_later_quotes_too() {
+    let harness = &mut quoting(harness());
+    withdraw_for_deletion(harness, 1);
+    outlast_the_bar_of_late_reports(harness);
+    report(harness, "open", "threat");
+    assert_eq!(reported(harness, "quote"), json!(["threat"]));
+
+    withdraw_for_deletion(harness, 1);
     assert!(!reported(harness, "quote").to_string().contains("threat"));
 }

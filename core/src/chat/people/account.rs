@@ -20,7 +20,7 @@ use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::global::Entry;
 use crate::wire::people::{AccountItem, Badge, DeletionMode, Place, RoomEffects, Scope, Search, person_id};
-use crate::wire::rooms::{Finding, KIND_ROOM, Role, fingerprint};
+use crate::wire::rooms::{Finding, KIND_ROOM, Role, Subject, fingerprint};
 
 const ITEMS_MAX: u32 = 200;
 /// Enough bytes for the items of one membership.
@@ -62,7 +62,9 @@ pub(super) fn answer(
 
     // A fork of the first shard can revive a deletion that has passed this one. The name may have a new user by then.
     let source = &mut Source::new(blocks);
-    let has_passed = search != Search::Export && scope.is_some_and(|it| chat.is_noted(source, person, it));
+    let subject = Subject { tenant: person.tenant, room: "", user: person.user };
+    let has_passed =
+        search != Search::Export && scope.is_some_and(|it| chat.is_noted(source, subject, &it.age()));
     source.check()?;
 
     if has_passed {
@@ -78,6 +80,12 @@ pub(super) fn answer(
 }
 
 impl Chat {
+    /// Whether a room is deleted with its owner. Version 0.1.2 let a global or immutable room have the name of a vault.
+    pub(super) fn ends_with_owner(&self, id: RoomId) -> bool {
+        is_vault(tables::room_name(&self.forest, id))
+            && self.require_home(id).and(self.require_mutable(id)).is_ok()
+    }
+
     /// The rooms whose history an export or a deletion of a user reads. `None` if a block is missing.
     #[doc(hidden)]
     pub fn searched_rooms(&self, tenant: TenantId, user: &str, blocks: &mut dyn Blocks) -> Option<Vec<&str>> {
@@ -175,8 +183,14 @@ impl Walk<'_, '_> {
         let chat = self.chat;
         let state = chat.membership(id, Some(member));
         let room = tables::room_name(&chat.forest, id);
-        let item =
-            AccountItem::Room { room, role: state.role, epoch: chat.room_row(id).epoch, read: state.read };
+
+        // An edge would try for ever to delete the room, instead of leaving it.
+        let hides_owner = self.search != Search::Export
+            && state.role == Role::Owner
+            && is_vault(room)
+            && !chat.ends_with_owner(id);
+        let role = if hides_owner { Role::Member } else { state.role };
+        let item = AccountItem::Room { room, role, epoch: chat.room_row(id).epoch, read: state.read };
         let mut personal = chat.personal(source, id, self.person.user);
 
         if self.search != Search::Export {
@@ -213,8 +227,7 @@ impl Walk<'_, '_> {
         }
 
         let room = tables::room_name(&chat.forest, id);
-        if is_vault(room) {
-            // It is deleted with its owner.
+        if chat.ends_with_owner(id) {
             return true;
         }
 

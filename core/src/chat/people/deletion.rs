@@ -18,7 +18,7 @@ use crate::types::TenantId;
 use crate::wire::people::{Deletion, DeletionMode, PersonId, person_id};
 use crate::wire::rooms::Subject;
 
-pub(in crate::chat) const RESULT_KEPT: u64 = 30 * 86_400 * SECOND;
+pub(super) const RESULT_KEPT: u64 = 30 * 86_400 * SECOND;
 /// The most kept rooms in an answer, and the most tenants.
 const KEPT_PAGE: u32 = 1_000;
 const TENANTS_MAX: u32 = 16;
@@ -48,9 +48,9 @@ impl Chat {
     }
 
     /// Stores a finished deletion.
-    pub(super) fn put_result(&mut self, key: &[u8], deletion: &Deletion) {
+    pub(super) fn put_result(&mut self, key: &[u8], value: &[u8]) {
         let life = Life { until_s: self.second_after(RESULT_KEPT), ..Life::default() };
-        self.forest.rows.put(key, life, deletion.as_bytes());
+        self.forest.rows.put(key, life, value);
     }
 
     /// The revocation's event makes the edges look for work.

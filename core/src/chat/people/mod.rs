@@ -15,7 +15,6 @@ mod titles;
 
 use alloc::vec::Vec;
 
-pub(super) use self::deletion::RESULT_KEPT;
 use super::answer::{begin, refuse};
 use super::ids::Person;
 use super::{Chat, Done, Turn};
@@ -26,7 +25,7 @@ use crate::store::rows::Source;
 use crate::types::TenantId;
 use crate::wire::chat::Outcome;
 use crate::wire::people::devices::DeviceChange;
-use crate::wire::people::{DeletionMode, Level, PeopleQuery, PersonChange, person_id};
+use crate::wire::people::{DeletionMode, Level, PeopleQuery, PersonChange, Withdrawal, person_id};
 use crate::wire::rooms::{Subject, Variant};
 
 impl Chat {
@@ -86,7 +85,10 @@ impl Chat {
             }
             PersonChange::EndUploads => self.end_uploads(turn, subject),
             PersonChange::MarkQuoted => return self.mark_quoted(turn, subject),
-            PersonChange::Withdraw(ref withdrawal) => return self.withdraw(turn, subject, withdrawal, feed),
+            PersonChange::Withdraw(ref it) if self.is_revived(&mut Source::fetched(), subject, it) => {
+                return Ok(turn.outcome());
+            }
+            PersonChange::Withdraw(ref it) => return self.withdraw(turn, subject, it, feed),
             PersonChange::Progress(deletion) => self.advance_deletion(subject, deletion),
             PersonChange::ClearTexts if subject.room.is_empty() && turn.rules.recorded_stores => {
                 return self.erase_delayed_files(turn, subject);
@@ -136,13 +138,18 @@ impl Chat {
                 self.effects_on(source, person, deletion, room);
             }
             PersonChange::Withdraw(ref withdrawal) => {
-                self.repeats_withdrawal(source, subject, withdrawal);
+                self.is_revived(source, subject, withdrawal);
                 return;
             }
             PersonChange::Backfill(_) | PersonChange::MarkQuoted => return,
         }
 
         self.deletion(source, person);
+    }
+
+    /// Whether a withdrawal belongs to a deletion that had ended before a fork.
+    fn is_revived(&self, source: &mut Source<'_>, subject: Subject<'_>, withdrawal: &Withdrawal<'_>) -> bool {
+        withdrawal.age_of_deletion().is_some_and(|age| self.is_noted(source, subject, &age))
     }
 
     /// Checks that a tenant's profiles and blocks take less than this many quarters of its share of bytes.

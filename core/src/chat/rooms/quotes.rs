@@ -10,7 +10,6 @@ use alloc::vec::Vec;
 
 use crate::chat::entries::Stored;
 use crate::chat::ids::RoomId;
-use crate::chat::people::RESULT_KEPT;
 use crate::chat::rows::people::id_key;
 use crate::chat::rows::{Claim, Tag, message_of};
 use crate::chat::{Chat, Done, SECOND, StoredName, Turn, name_excess};
@@ -47,12 +46,6 @@ fn withdrawn_id(subject: Subject<'_>, withdrawal: &Withdrawal<'_>) -> PersonId {
         "" => person_id(subject.tenant, subject.user),
         room => entry_id(subject.tenant, room, withdrawal.epoch, withdrawal.seq),
     }
-}
-
-/// The key of the note that a deletion has withdrawn its user's quotes. `None` for any other withdrawal.
-fn note_key(subject: Subject<'_>, withdrawal: &Withdrawal<'_>) -> Option<Bytes> {
-    let deletion = withdrawal.deletion()?;
-    Some(id_key(Tag::Withdrawn, &withdrawn_id(subject, withdrawal), &deletion.to_le_bytes()))
 }
 
 impl Chat {
@@ -154,16 +147,6 @@ impl Chat {
         self.append_as(turn, entry, Stored { body: body.as_deref(), ..Stored::default() }, id, feed)
     }
 
-    /// Whether a deletion repeats its complete withdrawal. If a fork has revived it, the reports may quote the name's next user.
-    pub(in crate::chat) fn repeats_withdrawal(
-        &self,
-        source: &mut Source<'_>,
-        subject: Subject<'_>,
-        withdrawal: &Withdrawal<'_>,
-    ) -> bool {
-        note_key(subject, withdrawal).is_some_and(|key| self.row(source, &key).is_some())
-    }
-
     /// Chooses the report that a withdrawal erases.
     #[cold]
     pub(in crate::chat) fn fetch_withdrawal(
@@ -228,9 +211,6 @@ impl Chat {
         if self.has_moved(subject.tenant, subject.room) {
             return Err(turn.refused(ErrorCode::WrongShard));
         }
-        if self.repeats_withdrawal(&mut Source::fetched(), subject, withdrawal) {
-            return Ok(turn.outcome());
-        }
 
         let room = self.rooms.find(&self.forest, subject.tenant, subject.room);
         if room.is_some() || withdrawal.bars_late_reports {
@@ -260,11 +240,6 @@ impl Chat {
         if withdrawal.bars_late_reports {
             let life = Life { until_s: self.second_after(BARRED_FOR), ..Life::default() };
             self.forest.rows.put(&id_key(Tag::Withdrawn, &withdrawn, &[]), life, &[]);
-
-            if let Some(key) = note_key(subject, withdrawal).filter(|_| !may_have_more) {
-                let life = Life { until_s: self.second_after(RESULT_KEPT), ..Life::default() };
-                self.forest.rows.put(&key, life, &[]);
-            }
         }
         Ok(Outcome { seq: may_have_more.into(), ..turn.outcome() })
     }

@@ -111,7 +111,7 @@ pub(super) enum Tag {
     Ignored = 72,
     /// A report, by an entry or an author that it quotes.
     Quoted = 73,
-    /// An entry or an author that late reports must not quote.
+    /// An entry or an author that late reports must not quote, or the note of a deleted author.
     Withdrawn = 74,
     /// A moderator's edit that repeats the text of a message, by that message's author.
     Copied = 80,

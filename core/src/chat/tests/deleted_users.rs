@@ -8,8 +8,10 @@ use crate::store::rows::Source;
 use crate::types::RELEASE;
 use crate::wire::chat::ANSWER_HEAD;
 use crate::wire::people::repair::{Deleted, RemainsPage, Repair, RepairQuery, UserTable};
-use crate::wire::people::{DeletionMode, PeopleQuery, PersonChange, Place, Scope, Search, person_id};
-use crate::wire::rooms::{Change, MemberList, RoomKind, Settings, Subject};
+use crate::wire::people::{
+    AccountItem, DeletionMode, PeopleQuery, PersonChange, Place, RoomEffects, Scope, Search, person_id,
+};
+use crate::wire::rooms::{Change, MemberList, Role, RoomKind, Settings, Subject};
 
 const USER: Subject<'static> = Subject { room: "", ..ANN };
 const VAULT: &str = "tigerchat.vault.000102030405060708090a0b0c0d0e0f";
@@ -38,31 +40,76 @@ fn ask(shard: &mut Harness, query: PeopleQuery<'_>) -> Vec<u8> {
     answer
 }
 
+fn create_vault(shard: &mut Harness, settings: Settings<'_>) {
+    let mut list = Vec::new();
+    let members = MemberList::encode([], &mut list).unwrap();
+    let create = Change::Create { kind: RoomKind::Private, settings, members };
+    let command = shard.changing(Subject { room: VAULT, ..USER }, 0, create, None);
+    assert_eq!(shard.run_from_disk(&command).error, None);
+}
+
 #[test]
 fn only_a_later_deletion_replaces_a_note() {
     let shard = &mut Harness::of_release(RELEASE);
     assert_eq!([20, 10, 30].map(|time| note(shard, time)), [[20], [20], [30]]);
 }
 
+fn block_eve(shard: &mut Harness) {
+    let block = PersonChange::Block { user: "eve", is_on: true, stamp: 25 };
+    assert_eq!(shard.run_from_disk(&encode(Action::Person(USER, block), None)).error, None);
+}
+
+/// The first page that an edge reads for a deletion at the time `now`.
+fn first_page(shard: &mut Harness, deletion: u64, now: u64) -> Vec<u8> {
+    let query = PeopleQuery::Account {
+        tenant: TENANT,
+        user: USER.user,
+        search: Search::Departure,
+        from: Place::start_of(1),
+        scope: Some(Scope { deletion: deletion.into(), now: now.into(), ..Scope::default() }),
+    };
+    ask(shard, query)
+}
+
+fn items_for(shard: &mut Harness, deletion: u64, now: u64) -> u32 {
+    AnswerHead::decode(&mut Reader::new(&first_page(shard, deletion, now))).unwrap().count
+}
+
 #[test]
 fn a_revived_deletion_finds_nothing_on_a_shard_that_it_has_passed() {
     let shard = &mut Harness::of_release(RELEASE);
     note(shard, 20);
-    let block = PersonChange::Block { user: "eve", is_on: true, stamp: 25 };
-    assert_eq!(shard.run_from_disk(&encode(Action::Person(USER, block), None)).error, None);
+    block_eve(shard);
 
-    let mut items_for = |deletion: u64, now: u64| {
-        let query = PeopleQuery::Account {
-            tenant: TENANT,
-            user: USER.user,
-            search: Search::Departure,
-            from: Place::start_of(1),
-            scope: Some(Scope { deletion: deletion.into(), now: now.into(), ..Scope::default() }),
-        };
-        AnswerHead::decode(&mut Reader::new(&ask(shard, query))).unwrap().count
-    };
-    assert_eq!([10, 20, 30].map(|deletion| items_for(deletion, 40)), [0, 0, 1]);
-    assert_eq!([10, 20].map(|deletion| items_for(deletion, 15)), [1, 0], "the note is from the future");
+    assert_eq!([10, 20, 30].map(|deletion| items_for(shard, deletion, 40)), [0, 0, 1]);
+    assert_eq!(
+        [10, 20].map(|deletion| items_for(shard, deletion, 15)),
+        [1, 0],
+        "the note is from the future"
+    );
+}
+
+#[test]
+fn a_note_from_a_clock_that_was_ahead_hides_no_later_deletion() {
+    let shard = &mut Harness::of_release(RELEASE);
+    let later = shard.at().time + 10 * SECOND;
+    let ahead = later + SECOND;
+    note(shard, ahead);
+    block_eve(shard);
+
+    assert_eq!(items_for(shard, later, ahead + SECOND), 1);
+    assert_eq!(note(shard, later), [later]);
+}
+
+#[test]
+fn the_owner_leaves_an_immutable_room_that_has_the_name_of_a_vault() {
+    let shard = &mut Harness::of_release(RELEASE);
+    create_vault(shard, Settings { is_immutable: true, ..Settings::default() });
+
+    let page = first_page(shard, 10, 10);
+    let items = &mut Reader::new(&page[ANSWER_HEAD + size_of::<Place>()..]);
+    assert!(matches!(AccountItem::decode(items), Ok(AccountItem::Affected(VAULT, RoomEffects::OWNERLESS))));
+    assert!(matches!(AccountItem::decode(items), Ok(AccountItem::Room { role: Role::Member, .. })));
 }
 
 #[test]
@@ -87,11 +134,7 @@ fn a_kept_room_is_not_on_the_page_that_a_note_follows() {
 #[test]
 fn a_vault_that_a_fork_has_brought_back_is_deleted() {
     let shard = &mut Harness::of_release(RELEASE);
-    let mut list = Vec::new();
-    let members = MemberList::encode([], &mut list).unwrap();
-    let create = Change::Create { kind: RoomKind::Private, settings: Settings::default(), members };
-    let command = shard.changing(Subject { room: VAULT, ..USER }, 0, create, None);
-    assert_eq!(shard.run_from_disk(&command).error, None);
+    create_vault(shard, Settings::default());
 
     let deleted = [deleted_at(shard.at().time + SECOND)];
     let query = RepairQuery::Remains { deleted: deleted.as_bytes(), place: &[], salt: [0; 16] }.to_bytes();

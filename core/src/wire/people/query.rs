@@ -1,6 +1,7 @@
 //! The queries about users, and the items of their answers. The edge has checked who may ask.
 
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, Unaligned};
@@ -58,6 +59,12 @@ pub(crate) struct Scope {
     pub(crate) deletion: U64,
     /// The edge's time, in Unix nanoseconds.
     pub(crate) now: U64,
+}
+
+impl Scope {
+    pub(crate) fn age(self) -> RangeInclusive<u64> {
+        self.deletion.get()..=self.now.get()
+    }
 }
 
 impl<'a> PeopleQuery<'a> {

@@ -1,6 +1,7 @@
 //! The *quote* of a report, which is its copy of the reported body, and the command that withdraws quotes.
 
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 use super::repair::admin_command;
 use super::{PersonChange, REPORTS};
@@ -62,6 +63,7 @@ impl<'a> Quote<'a> {
 pub struct Withdrawal<'a> {
     /// The empty name stands for all entries of the command's user.
     pub room: &'a str,
+    /// With the empty name, the edge's time in Unix nanoseconds.
     pub epoch: u64,
     /// With the empty name, the id of the user's deletion.
     pub seq: u64,
@@ -85,8 +87,8 @@ impl<'a> Withdrawal<'a> {
         outcome.seq == 0
     }
 
-    pub(crate) fn deletion(&self) -> Option<u64> {
-        self.room.is_empty().then_some(self.seq)
+    pub(crate) fn age_of_deletion(&self) -> Option<RangeInclusive<u64>> {
+        self.room.is_empty().then_some(self.seq..=self.epoch)
     }
 
     pub(crate) fn action(self, tenant: TenantId, user: &'a str) -> Action<'a> {

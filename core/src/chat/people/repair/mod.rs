@@ -2,6 +2,7 @@
 //!
 //! Invariant: a repair changes nothing that is newer than the time or the position that it names (I97).
 
+mod notes;
 mod queries;
 mod remains;
 
@@ -11,7 +12,6 @@ use zerocopy::{FromBytes as _, IntoBytes as _};
 
 pub(super) use self::queries::answer;
 use super::blocks::Blocker;
-use crate::chat::ids::Person;
 use crate::chat::rows::people::id_key;
 use crate::chat::rows::{Claim, Tag, tenant_of};
 use crate::chat::{Chat, Turn};
@@ -19,16 +19,12 @@ use crate::errors::ErrorCode;
 use crate::store::rows::{Bytes, Life, Source};
 use crate::types::TenantId;
 use crate::wire::people::repair::{Comparison, Deleted, Repair};
-use crate::wire::people::{Deletion, PersonId, Scope, person_id};
+use crate::wire::people::{Deletion, PersonId, person_id};
 use crate::wire::rooms::Subject;
 
 /// No user has the empty name. The tag is one whose rows follow the tenant's first shard through splits.
 fn comparison_key(tenant: TenantId) -> Bytes {
     id_key(Tag::Kept, &person_id(tenant, ""), &[])
-}
-
-fn note_key(Person { tenant, user }: Person<'_>) -> Bytes {
-    id_key(Tag::Deletion, &person_id(tenant, user), user.as_bytes())
 }
 
 /// Checks that an id is of the command's tenant, and of its user if it names one.
@@ -62,9 +58,7 @@ impl Chat {
             }
             Repair::RemoveDevice { owner, .. } => self.fetch_devices_and_removals(source, &owner),
             Repair::Compare(_) => _ = self.comparison(source, subject.tenant),
-            Repair::NoteDeletion(_) => {
-                self.noted_deletion(source, Person { tenant: subject.tenant, user: subject.user });
-            }
+            Repair::NoteDeletion(_) => _ = self.noted_deletion(source, subject),
             Repair::Revoke { .. } | Repair::Cut { .. } => {}
         }
     }
@@ -103,7 +97,7 @@ impl Chat {
             }
             Repair::NoteDeletion(deleted) => {
                 check_person(subject, &deleted.person).and(turn.check_user(subject.user))?;
-                self.note_deletion(Person { tenant: subject.tenant, user: subject.user }, deleted);
+                self.note_deletion(subject, deleted);
             }
             Repair::Revoke { before_ms } => self.revoke_again(turn, subject, before_ms, feed)?,
             Repair::RemoveDevice { owner, added } => {
@@ -119,26 +113,6 @@ impl Chat {
             }
         }
         Ok(())
-    }
-
-    fn noted_deletion(&self, source: &mut Source<'_>, person: Person<'_>) -> Option<Deletion> {
-        Deletion::read_from_bytes(&self.row(source, &note_key(person))?).ok()
-    }
-
-    /// Whether a deletion has passed this shard. A later one begins only after it, or takes its work over.
-    /// A note from the future is of a history whose clock was wrong, and may be older than the deletion.
-    pub(super) fn is_noted(&self, source: &mut Source<'_>, person: Person<'_>, scope: Scope) -> bool {
-        let own = scope.deletion.get();
-        let covering = own..=scope.now.get().max(own);
-        self.noted_deletion(source, person).is_some_and(|note| covering.contains(&note.id.get()))
-    }
-
-    /// A fork of the first shard can revive an earlier deletion. The note is then the last record of the later one.
-    fn note_deletion(&mut self, person: Person<'_>, deleted: Deleted) {
-        let noted = self.noted_deletion(&mut Source::fetched(), person);
-        if noted.is_none_or(|it| it.id.get() <= deleted.time.get()) {
-            self.put_result(&note_key(person), &Deletion { step: 1.into(), ..finished(deleted) });
-        }
     }
 
     fn comparison(&self, source: &mut Source<'_>, tenant: TenantId) -> Comparison {
@@ -178,7 +152,7 @@ impl Chat {
             self.delete_profile(person);
         }
         self.remove_devices(person, time);
-        self.put_result(&id_key(Tag::Deletion, person, &[]), &finished(deleted));
+        self.put_result(&id_key(Tag::Deletion, person, &[]), finished(deleted).as_bytes());
 
         // The new round stops an edge whose comparison has passed this user.
         let record = self.comparison(source, subject.tenant);

@@ -182,7 +182,7 @@ impl Chat {
                     UserRow { time: block.stamp, flag: block.is_on, ..row }
                 }
                 UserTable::Deletions => {
-                    let deletion = Deletion::read_from_bytes(value).unwrap_or_default();
+                    let (deletion, _) = Deletion::read_from_prefix(value).unwrap_or_default();
                     UserRow {
                         time: deletion.id.get(),
                         flag: deletion.mode.erases(),

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
+use super::notes::NotedDeletion;
 use crate::chat::answer::Page;
 use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
 use crate::chat::ids::{RoomId, Seq};
@@ -15,7 +16,7 @@ use crate::chat::rows::Tag;
 use crate::chat::rows::authors::has_text;
 use crate::chat::rows::people::id_key;
 use crate::chat::tables::{self, records};
-use crate::chat::{Chat, history, is_vault};
+use crate::chat::{Chat, history};
 use crate::machine::Unanswered;
 use crate::store::history::reader::Blocks;
 use crate::store::rows::Source;
@@ -23,7 +24,7 @@ use crate::types::TenantId;
 use crate::wire::chat::{Erase, JSON, Key, MessageEvent, Publish, USER_NAME_MAX};
 use crate::wire::codec::Put as _;
 use crate::wire::people::repair::{DELETED_MAX, Deleted, RemainsPlace, admin_command, member_body};
-use crate::wire::people::{Deletion, Quote, REPORTS, person_id};
+use crate::wire::people::{Quote, REPORTS, person_id};
 use crate::wire::rooms::{
     Action, Change, Finding, Guard, KIND_MEMBER, KIND_ROOM, Role, Subject, Texts, Variant,
 };
@@ -86,9 +87,10 @@ pub(super) fn answer(
 fn has_passed(chat: &Chat, source: &mut Source<'_>, deleted: &Deleted) -> bool {
     let mut has_passed = false;
     source.scan(&chat.forest, &id_key(Tag::Deletion, &deleted.person, &[]), &[], &mut |_, value| {
-        let own = Deletion::read_from_bytes(value).unwrap_or_default();
-        let is_repeat = own.step == 0 && own.is_done();
-        has_passed = !is_repeat && own.id.get() >= deleted.time.get() && own.mode.covers(deleted.mode);
+        let Some(own) = NotedDeletion::read(value) else { return true };
+        let is_repeat = own.deletion.step == 0 && own.deletion.is_done();
+        let since = deleted.time.get()..=u64::MAX;
+        has_passed = !is_repeat && own.is_within(&since) && own.deletion.mode.covers(deleted.mode);
         !has_passed
     });
     has_passed
@@ -156,9 +158,7 @@ impl Search<'_, '_> {
     fn put_departure(&mut self, id: RoomId, user: &str, role: Role, deleted: Deleted) -> bool {
         let room = tables::room_name(&self.chat.forest, id);
         let epoch = self.chat.room_row(id).epoch;
-        // Version 0.1.2 let a global or immutable room have the name of a vault.
-        let is_deletable = self.chat.require_home(id).and(self.chat.require_mutable(id)).is_ok();
-        if role == Role::Owner && is_vault(room) && is_deletable {
+        if role == Role::Owner && self.chat.ends_with_owner(id) {
             return self
                 .put(Action::Delete(Subject { tenant: self.tenant, room, user }, epoch), Guard::default());
         }
