@@ -37,8 +37,8 @@ impl Succession {
         Self { has_backup: !seed.is_multiple_of(3), ..Self::default() }
     }
 
-    pub(crate) fn has_begun(&self) -> bool {
-        !matches!(self.step, Step::BackUp)
+    pub(crate) fn is_under_way(&self) -> bool {
+        !matches!(self.step, Step::BackUp | Step::Done)
     }
 }
 

@@ -88,6 +88,8 @@ pub struct Scenario<S: Suite> {
     phase: Phase,
     /// The time of the next action, or the deadline of a calm phase.
     due: u64,
+    /// A wait for owed texts has reached its deadline.
+    are_answers_overdue: bool,
     actions_left: u32,
     pace: Pace,
     serial: u64,
@@ -131,6 +133,7 @@ impl<S: Suite> Scenario<S> {
             random: ChaCha8Rng::seed_from_u64(seed),
             phase: Phase::Creation,
             due: CALM_PHASE_MS,
+            are_answers_overdue: false,
             actions_left: ACTIONS,
             pace: Pace::default(),
             serial: 0,
@@ -231,11 +234,13 @@ impl<S: Suite> Scenario<S> {
             })
             .and(Ok(false));
         }
-        // Each step of the succession renews the time, so a text that never comes would be awaited again.
-        let awaits_answers =
-            self.phase == Phase::Supplying || (self.phase == Phase::Reading && !self.succession.has_begun());
-        if awaits_answers && self.now < self.due && self.poll_answers() {
-            return Ok(false);
+
+        if self.awaits_answers() {
+            if self.now >= self.due {
+                self.are_answers_overdue = true;
+            } else if self.poll_answers() {
+                return Ok(false);
+            }
         }
 
         self.due = self.now + CALM_PHASE_MS;
@@ -244,6 +249,16 @@ impl<S: Suite> Scenario<S> {
         }
 
         self.end_phase(network)
+    }
+
+    /// The succession resumes a paused backup, which can bring a text that no device had. So answers are awaited after it too.
+    /// A run has no time to wait twice for a text that never comes.
+    fn awaits_answers(&self) -> bool {
+        match self.phase {
+            Phase::Reading => !self.succession.is_under_way() && !self.are_answers_overdue,
+            Phase::Supplying => true,
+            _ => false,
+        }
     }
 
     /// Returns whether it was the last phase.
