@@ -139,6 +139,8 @@ pub(crate) struct Rules {
     /// Devices have labels and times of use, removals are remembered, one-time packages end with their cluster's id, and a
     /// blocked user's handshakes are small.
     pub(crate) device_records: bool,
+    /// The tables of stored bytes and of global rooms are added even after growth has reached its limit.
+    pub(crate) late_tables_exceed_limit: bool,
 }
 
 /// The rules by release. A command carries a reference to them, which is cheaper to copy than the fields.
@@ -210,6 +212,7 @@ impl Rules {
             indexes_authors: release >= 4,
             marks_erased_entries: release >= 4,
             device_records: release >= 4,
+            late_tables_exceed_limit: release >= 4,
         }
     }
 }

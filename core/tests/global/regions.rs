@@ -2,11 +2,13 @@
 
 use serde_json::json;
 use tigerchat_core::chat::Limits;
+use tigerchat_core::wire::rooms::Capacity;
 
 use super::{
     AP, EU, NAMES, Region, US, assert_converged, carry, create, export, heal, import, regions, world,
 };
-use crate::rooms::harness_with;
+use crate::rooms::capacity::grow;
+use crate::rooms::{harness_with, restart_from_checkpoint};
 use crate::support::users::{column, number};
 
 #[test]
@@ -256,4 +258,19 @@ pub(super) fn keeping<const N: usize>(counts: [u32; N]) -> [Region; N] {
     std::array::from_fn(|at| {
         Region::new(NAMES[at], harness_with(Limits { room_messages: counts[at], ..Limits::tiny() }))
     })
+}
+
+#[test]
+fn a_shard_whose_tables_have_grown_to_their_limit_gets_its_first_global_room() {
+    let eu = &mut Region::new("eu", harness_with(Limits { rooms: 400, ..Limits::tiny() }));
+    for step in (0..20).rev() {
+        // A checkpoint renews the spare blocks, so that only the limit refuses a step.
+        restart_from_checkpoint(&mut eu.harness);
+        let present = eu.harness.cluster.replica(0).machine().capacity().present + (1 << step);
+        grow(&mut eu.harness, Capacity { present, ..Capacity::default() });
+    }
+
+    restart_from_checkpoint(&mut eu.harness);
+    eu.ok("ada", "room_create", json!({"regions": NAMES}));
+    restart_from_checkpoint(&mut eu.harness);
 }

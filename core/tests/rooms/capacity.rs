@@ -12,7 +12,7 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::rooms::{Action, Capacity, Context, Quotas, RoomCommand};
 
-pub(super) fn grow(harness: &mut Harness, sizes: Capacity) -> Option<ErrorCode> {
+pub(crate) fn grow(harness: &mut Harness, sizes: Capacity) -> Option<ErrorCode> {
     let mut bytes = Vec::new();
     RoomCommand { context: Context::default(), action: Action::Grow(sizes) }.encode(&mut bytes).unwrap();
     harness.cluster.register();

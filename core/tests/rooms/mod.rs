@@ -3,7 +3,7 @@
 mod access;
 mod annotations;
 pub(crate) mod attachments;
-mod capacity;
+pub(crate) mod capacity;
 mod causes;
 pub(crate) mod changes;
 mod content;

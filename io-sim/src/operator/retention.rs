@@ -172,14 +172,7 @@ impl World<'_> {
         let Some(sizes) = sizes.filter(|_| is_due && operator.random.chance(GROWS)) else { return };
         // Zero leaves a size as it is. A table of an earlier layout may be absent.
         let raise = |size: u32| if size == 0 { 0 } else { *operator.random.pick(&[0, size + 1, size + 40]) };
-        let mut raised = Capacity::from_array(sizes.to_array().map(raise));
-
-        // More rooms can use up the small file's space for tables, which the first global room needs too.
-        if self.users.relays.as_ref().is_some_and(|it| !it.has_own_copy()) {
-            raised.rooms = 0;
-        }
-
-        let action = Action::Grow(raised);
+        let action = Action::Grow(Capacity::from_array(sizes.to_array().map(raise)));
         let mut command = Vec::new();
         RoomCommand { context: Context::default(), action }
             .encode(&mut command)

@@ -242,8 +242,8 @@ impl Chat {
             self.first_copy_op = turn.op;
         }
 
-        let has_it =
-            had_it || (self.stored.are_counted() && self.forest.grow(self.forest.rooms(), &shapes, 1));
+        let has_it = had_it
+            || (self.stored.are_counted() && tables::add_late(&mut self.forest, turn.rules, &shapes, 1));
         if self.prefetched.refuses_misses {
             // A table cannot be taken back, so its first rows must stay too. The command has changed nothing else yet.
             self.forest.begin_undo_log();

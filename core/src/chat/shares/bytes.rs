@@ -58,7 +58,8 @@ impl Chat {
     pub(in crate::chat) fn start_counting(&mut self) {
         let mut shapes = self.forest.tables().collect();
         tables::add_bytes_shape(&mut shapes, self.limits.rooms);
-        if !self.is_extended() || !self.forest.grow(self.forest.rooms(), &shapes, SPARE_SHARE) {
+        let rules = self.rules();
+        if !self.is_extended() || !tables::add_late(&mut self.forest, rules, &shapes, SPARE_SHARE) {
             return;
         }
 

@@ -18,6 +18,7 @@ use crate::store::forest::Forest;
 use crate::store::pages::TableShape;
 use crate::wire::chat::ROOM_NAME_MAX;
 use crate::wire::rooms::Capacity;
+use crate::wire::rules::Rules;
 
 pub(crate) const TABLE_MAX: u32 = 1 << 24;
 /// Bytes of the largest row that `format` creates.
@@ -46,6 +47,15 @@ pub(crate) fn shapes(limits: &Limits, page_bytes: usize) -> Vec<TableShape> {
         TenantRow::shape(limits.tenants),
         table(page_bytes, names),
     ]
+}
+
+/// Adds small tables that a feature needs at its first use. Tables never shrink, so a refusal at the limit would be final.
+pub(crate) fn add_late(forest: &mut Forest, rules: &Rules, shapes: &[TableShape], share: u64) -> bool {
+    if rules.late_tables_exceed_limit {
+        forest.grow_past_limit(shapes, share)
+    } else {
+        forest.grow(forest.rooms(), shapes, share)
+    }
 }
 
 /// All tables for these sizes. `settings` and `deletions` are as many as the rooms, unless they had to begin smaller.

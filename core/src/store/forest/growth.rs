@@ -129,13 +129,22 @@ impl Forest {
     ///
     /// It copies nothing. Even a refused call changes the next manifest, which then allows more.
     pub fn grow(&mut self, rooms: u32, tables: &[TableShape], share: u64) -> bool {
+        self.grow_within(self.growth.total_max, rooms, tables, share)
+    }
+
+    /// Like [`Self::grow`], for small tables that may take spare blocks from the share of history.
+    pub(crate) fn grow_past_limit(&mut self, tables: &[TableShape], share: u64) -> bool {
+        self.grow_within(u64::MAX, self.rooms(), tables, share)
+    }
+
+    fn grow_within(&mut self, total_max: u64, rooms: u32, tables: &[TableShape], share: u64) -> bool {
         self.growth.is_recorded = true;
         let steps = self.steps_to(rooms, tables);
         if steps.is_empty() {
             return true;
         }
 
-        let Some(cost) = self.cost_of(&steps, share) else { return false };
+        let Some(cost) = self.cost_of(&steps, share, total_max) else { return false };
         self.growth.spare -= cost;
         self.extend(&steps);
         self.growth.steps.extend(steps);
@@ -144,7 +153,7 @@ impl Forest {
 
     /// Whether all spare blocks suffice for these larger tables.
     pub(crate) fn has_space_for(&self, tables: &[TableShape]) -> bool {
-        self.cost_of(&self.steps_to(self.rooms(), tables), 1).is_some()
+        self.cost_of(&self.steps_to(self.rooms(), tables), 1, self.growth.total_max).is_some()
     }
 
     fn steps_to(&self, rooms: u32, tables: &[TableShape]) -> Vec<Step> {
@@ -154,7 +163,7 @@ impl Forest {
     }
 
     /// The spare blocks that these steps take, or `None` if they are refused.
-    fn cost_of(&self, steps: &[Step], share: u64) -> Option<u64> {
+    fn cost_of(&self, steps: &[Step], share: u64, total_max: u64) -> Option<u64> {
         let now: Vec<TableShape> = self.pages.shapes().collect();
         let blocks = blocks_of(&self.shape, &now);
         let grown = after(&self.shape, now, steps)?;
@@ -163,7 +172,7 @@ impl Forest {
         let cost = 2 * added + added / 8 + ROUNDING;
         let total = 2 * (blocks + added - blocks_of(&self.shape, &self.shape.all_tables()));
         if cost > self.growth.spare / share
-            || total > self.growth.total_max
+            || total > total_max
             || self.growth.steps.len() + steps.len() > STEPS_MAX
         {
             return None;

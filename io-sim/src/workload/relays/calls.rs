@@ -110,11 +110,6 @@ impl Relays {
         self.copies(region).borrow().copy(room).is_some()
     }
 
-    /// Whether the simulated cluster has one of the global rooms.
-    pub(crate) fn has_own_copy(&self) -> bool {
-        ROOMS.iter().any(|room| self.own_copies.borrow().copy(room).is_some())
-    }
-
     pub(super) fn delete_room(&mut self, client @ (region, _): ClientId, room: &str) {
         if self.has_room(region, room) {
             self.room(room).is_wanted = false;
