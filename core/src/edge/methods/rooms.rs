@@ -2,6 +2,7 @@
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeSet;
+use alloc::format;
 use alloc::vec::Vec;
 
 use zerocopy::FromBytes as _;
@@ -103,8 +104,11 @@ impl Call<'_> {
         let members = MemberList::encode(users.iter().map(|name| (*name, Role::Member)), &mut list);
         let members = members.map_err(|_| ErrorCode::UserNameInvalid)?;
         let change = Change::Create { kind: RoomKind::Direct, settings: Settings::default(), members };
+
+        // A dated key could be refused for this edge's clock, and the client cannot give its own. A repeat is harmless.
+        let key = Key::opaque(&format!("direct room {:?}", self.sample::<10>()));
         self.submit_change(
-            None,
+            Some(key),
             0,
             change,
             Guard { variant, basis: is_encrypted.then_some(0), ..self.guard() },

@@ -676,10 +676,7 @@ impl Workload {
     fn on_answer(&mut self, index: usize, frame: &Value, now: u64) {
         let (error, name) = (frame.get("error"), frame["error"].text("name"));
         // The model judges slow mode, and erasures may wait for a checkpoint that only other traffic brings.
-        let is_judged = ["slow_mode", "too_many_erasures"].contains(&name);
-        if name == "overloaded" && self.is_edges_key_ahead(index) {
-            self.excuse("key-ahead");
-        } else if frame["error"]["temporary"] == true && !is_judged {
+        if frame["error"]["temporary"] == true && !["slow_mode", "too_many_erasures"].contains(&name) {
             return self.on_temporary_error(index, name, now);
         }
         let client = &mut self.clients[index];

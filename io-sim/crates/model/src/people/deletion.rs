@@ -237,9 +237,7 @@ impl Deletion {
         for name in ["position_gone", "too_many_erasures"] {
             refusals.perhaps(call.method == "erase", name);
         }
-        for name in ["quota_exceeded", "overloaded"] {
-            refusals.perhaps(call.method == "direct_open", name);
-        }
+        refusals.perhaps(call.method == "direct_open", "quota_exceeded");
         refusals.perhaps(call.gives("before"), "position_gone");
         let Some(result) = refusals.judge(outcome)? else {
             self.script.retain(|_| self.revoked.is_some());

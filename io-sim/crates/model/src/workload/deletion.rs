@@ -1,6 +1,6 @@
 //! The calls of a user's deletion, and their time.
 
-use super::{Attempt, BACKEND, Client, KEY_WAIT_MS, Link, MILLISECOND, Workload};
+use super::{Attempt, BACKEND, Client, Link, MILLISECOND, Workload};
 use crate::auditor::Seen;
 use crate::call::Call;
 use crate::json::Members as _;
@@ -58,15 +58,6 @@ impl Workload {
         self.setup.deletes_in_faults = false;
         // Its token may lack a right.
         self.hang_up(BACKEND, now, None);
-    }
-
-    /// Whether a deletion's `direct_open` may meet a full key table. The edge dates that call's key by its own clock.
-    pub(super) fn is_edges_key_ahead(&self, index: usize) -> bool {
-        let client = &self.clients[index];
-        self.deletion.is_some()
-            && self.obstacles.has_many_keys
-            && client.offset > KEY_WAIT_MS.cast_signed()
-            && client.attempt.as_ref().is_some_and(|it| it.call.method == "direct_open")
     }
 
     pub(super) fn continue_deletion(&mut self, now: u64) -> Verdict {

@@ -111,7 +111,6 @@ impl Epilogue {
         let mut refusals = Refusals::default();
         setup.tables.allow(&call, setup, &mut refusals);
         refusals.perhaps(matches!(call.method, "direct_open" | "report"), "quota_exceeded");
-        refusals.perhaps(call.method == "direct_open", "overloaded");
         refusals.perhaps(call.method == "erase", "too_many_erasures");
         let Some(result) = refusals.judge(outcome)? else {
             self.steps.clear();
