@@ -44,6 +44,10 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_050_009_521, "a copy that has no entry of its room's creation is deleted"),
         (180_050_022_791, "an edge whose clock is ahead opens a direct room at a full key table"),
         (180_051_013_454, "a push of the inbox arrives after the entry that has removed its user"),
+        (180_051_023_076, "the inbox's search behind an erased message uses up its blocks"),
+        (180_051_023_586, "an edge is ahead and its shard behind, when a direct room is opened"),
+        (180_051_025_851, "a resumed backup brings back a text after the wait for answers"),
+        (180_051_027_647, "a blocked user writes to a group at release 3"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }
@@ -144,6 +148,7 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_050_010_600, "the lost side of a recovery completes a split that the new directory has cancelled"),
     (180_050_017_537, "an unlinked link's older database maps a sequence that a restore has given out again"),
     (180_051_000_770, "the operator's growth leaves no space for the table of global rooms"),
+    (180_051_022_155, "the operator's growth leaves no space for the table of stored bytes"),
 ];
 
 #[test]

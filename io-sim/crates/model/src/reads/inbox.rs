@@ -99,7 +99,16 @@ fn check_room(room: &Room, user: &str, item: &Value, when: When) -> Verdict {
     match intact.rfind(|entry| entry.seq > room.removed.0) {
         _ if room.withholds_text() => item.has("last", Value::Null),
         Some(last) if item["last"].is_null() && (last.seq <= room.removed.1 || room.was_vacant) => Ok(()),
+        Some(last) if item["last"].is_null() && may_end_search(room, user, last.seq) => Ok(()),
         Some(last) => check_current(room, last, &item["last"]),
         None => item.has("last", Value::Null),
     }
+}
+
+/// "The search behind an erased message ends after 1,024 entries or 8 blocks". With frequent checkpoints, each entry can
+/// take an index block and a data block.
+fn may_end_search(room: &Room, user: &str, intact: u64) -> bool {
+    const ENTRIES_IN_BLOCKS: u64 = 4;
+
+    room.noticed_by(user).any(|erased| erased.seq >= intact + ENTRIES_IN_BLOCKS)
 }

@@ -36,7 +36,14 @@ pub(super) fn check_publish(room: &Room, call: &Call, when: When, refusals: &mut
     }
 }
 
-pub(super) fn publish(room: &mut Room, people: &People, call: &Call, seq: u64, time: u64) -> Option<Content> {
+/// `ignoring` are the members whose blocks apply to the message.
+pub(super) fn publish(
+    room: &mut Room,
+    ignoring: &[String],
+    call: &Call,
+    seq: u64,
+    time: u64,
+) -> Option<Content> {
     attachments::attach(room, call, seq);
     room.room_mentions.extend(call.is_set("mention_room").then_some(seq));
     let standing = room.standing(call.user());
@@ -48,7 +55,6 @@ pub(super) fn publish(room: &mut Room, people: &People, call: &Call, seq: u64, t
         (standing.marker, standing.has_read) = (seq, true);
     }
 
-    let ignoring = people.ignoring(room, call);
     room.ignored.extend(ignoring.iter().map(|user| (seq, user.clone())));
     for (_, standing) in room.users.iter_mut().filter(|(user, _)| !ignoring.contains(user)) {
         standing.hidden.take_if(|hidden| *hidden == Hidden::UntilMessage);

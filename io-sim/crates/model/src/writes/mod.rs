@@ -301,7 +301,12 @@ fn add_entry(room: &mut Room, write: Write<'_>, result: &Value) -> Verdict {
         messages::mention(room, &write.tenant.people, call, call.number("seq").unwrap_or(seq));
     }
     let content = match call.method {
-        "publish" => messages::publish(room, &write.tenant.people, call, seq, time),
+        "publish" => {
+            let has_group_blocks = result.number("op") > write.setup.release_3_through;
+            let ignoring =
+                if has_group_blocks { write.tenant.people.ignoring(room, call) } else { Vec::new() };
+            messages::publish(room, &ignoring, call, seq, time)
+        }
         "edit" => messages::edit(call),
         "attachment_remove" => Some((EDIT, call.members.number("seq"), attachments::remove(room, call))),
         "handshake" => Some((HANDSHAKE, 0, encryption::handshake_body(call))),
