@@ -139,7 +139,7 @@ pub(crate) struct Rules {
     /// Devices have labels and times of use, removals are remembered, one-time packages end with their cluster's id, and a
     /// blocked user's handshakes are small.
     pub(crate) device_records: bool,
-    /// The tables of stored bytes and of global rooms are added even after growth has reached its limit.
+    /// The tables of stored bytes, of global rooms and of the change stream are added even after growth has reached its limit.
     pub(crate) late_tables_exceed_limit: bool,
 }
 

@@ -37,7 +37,9 @@ impl Chat {
         self.can_begin_tracking()
             && (!self.is_extended()
                 || self.forest.is_full()
-                || !self.forest.has_space_for(&self.shapes_with_changes(1)))
+                || !self
+                    .forest
+                    .has_space_for(&self.shapes_with_changes(1), self.rules().late_tables_exceed_limit))
     }
 
     fn shapes_with_changes(&self, deletions: u32) -> Vec<TableShape> {
@@ -60,7 +62,13 @@ impl Chat {
         let names = self.forest.slots(LongNameRow::TABLE).max(1);
         for deletions in (0..=rooms.ilog2()).map(|halvings| rooms >> halvings) {
             let shapes = self.shapes_with_changes(deletions);
-            if self.forest.grow(self.forest.rooms(), &shapes, if deletions > 1 { SHARE } else { 1 }) {
+            let fits = if deletions > 1 {
+                self.forest.grow(self.forest.rooms(), &shapes, SHARE)
+            } else {
+                tables::add_late(&mut self.forest, turn.rules, &shapes, 1)
+            };
+
+            if fits {
                 self.long_names.slots.grow(names);
                 self.changes = Changes::begin(&mut self.forest, turn.time);
                 return Ok(turn.outcome());

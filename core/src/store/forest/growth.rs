@@ -152,8 +152,9 @@ impl Forest {
     }
 
     /// Whether all spare blocks suffice for these larger tables.
-    pub(crate) fn has_space_for(&self, tables: &[TableShape]) -> bool {
-        self.cost_of(&self.steps_to(self.rooms(), tables), 1, self.growth.total_max).is_some()
+    pub(crate) fn has_space_for(&self, tables: &[TableShape], may_pass_limit: bool) -> bool {
+        let total_max = if may_pass_limit { u64::MAX } else { self.growth.total_max };
+        self.cost_of(&self.steps_to(self.rooms(), tables), 1, total_max).is_some()
     }
 
     fn steps_to(&self, rooms: u32, tables: &[TableShape]) -> Vec<Step> {
@@ -172,7 +173,7 @@ impl Forest {
         let cost = 2 * added + added / 8 + ROUNDING;
         let total = 2 * (blocks + added - blocks_of(&self.shape, &self.shape.all_tables()));
         if cost > self.growth.spare / share
-            || total > total_max
+            || (added > 0 && total > total_max)
             || self.growth.steps.len() + steps.len() > STEPS_MAX
         {
             return None;
