@@ -102,6 +102,15 @@ fn a_note_from_a_clock_that_was_ahead_hides_no_later_deletion() {
 }
 
 #[test]
+fn a_comparison_repeats_a_deletion_from_a_wrong_clock_only_up_to_its_note() {
+    let shard = &mut Harness::of_release(RELEASE);
+    let before = shard.at().time;
+    let times = note(shard, before + 3_600 * SECOND);
+
+    assert!(matches!(times[..], [time] if (before..=shard.at().time).contains(&time)), "{times:?}");
+}
+
+#[test]
 fn the_owner_leaves_an_immutable_room_that_has_the_name_of_a_vault() {
     let shard = &mut Harness::of_release(RELEASE);
     create_vault(shard, Settings { is_immutable: true, ..Settings::default() });

@@ -8,13 +8,16 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use super::finished;
-use crate::chat::Chat;
 use crate::chat::rows::Tag;
 use crate::chat::rows::people::id_key;
+use crate::chat::{Chat, SECOND};
 use crate::store::rows::{Bytes, Source, concat};
 use crate::wire::people::repair::Deleted;
 use crate::wire::people::{Deletion, REPORTS, person_id};
 use crate::wire::rooms::Subject;
+
+/// A greater lead of a deletion's id over the time of its note is no ordinary skew between shards.
+const SKEW_MAX: u64 = 60 * SECOND;
 
 /// A note, or the first shard's own record.
 pub(super) struct NotedDeletion {
@@ -30,6 +33,12 @@ impl NotedDeletion {
         Some(Self { deletion, begun: stored.min(deletion.id.get()) })
     }
 
+    /// The time up to which a comparison repeats it. An id from a wrong clock would reach the name's next user.
+    pub(super) fn bound(&self) -> u64 {
+        let id = self.deletion.id.get();
+        if id - self.begun > SKEW_MAX { self.begun } else { id }
+    }
+
     /// Whether this is the deletion with which the period starts, or one that began within it.
     pub(super) fn is_within(&self, period: &RangeInclusive<u64>) -> bool {
         self.deletion.id == *period.start() || period.contains(&self.begun)
@@ -38,8 +47,12 @@ impl NotedDeletion {
 
 /// The room of reports stands for the note about the user's quotes.
 fn note_key(Subject { tenant, room, user }: Subject<'_>) -> Bytes {
-    let tag = if room == REPORTS { Tag::Withdrawn } else { Tag::Deletion };
-    id_key(tag, &person_id(tenant, user), user.as_bytes())
+    let person = &person_id(tenant, user);
+    if room == REPORTS {
+        id_key(Tag::Withdrawn, person, &[0])
+    } else {
+        id_key(Tag::Deletion, person, user.as_bytes())
+    }
 }
 
 impl Chat {

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
+use super::notes::NotedDeletion;
 use super::remains;
 use crate::chat::Chat;
 use crate::chat::answer::{Page, begin, refuse};
@@ -20,7 +21,7 @@ use crate::store::rows::{Source, concat};
 use crate::types::TenantId;
 use crate::wire::people::devices::Device;
 use crate::wire::people::repair::{ROWS_MAX, RepairQuery, Standing, UserRow, UserTable};
-use crate::wire::people::{Deletion, PersonId, person_id};
+use crate::wire::people::{PersonId, person_id};
 use crate::wire::rooms::RoomKind;
 
 /// The rooms of a user that one answer searches for a blocker. Each may need a block of its own.
@@ -182,9 +183,10 @@ impl Chat {
                     UserRow { time: block.stamp, flag: block.is_on, ..row }
                 }
                 UserTable::Deletions => {
-                    let (deletion, _) = Deletion::read_from_prefix(value).unwrap_or_default();
+                    let Some(noted) = NotedDeletion::read(value) else { return true };
+                    let deletion = noted.deletion;
                     UserRow {
-                        time: deletion.id.get(),
+                        time: noted.bound(),
                         flag: deletion.mode.erases(),
                         keeps_settings: deletion.mode.keeps_settings(),
                         running_at: (!deletion.is_done()).then_some(deletion.place.shard.get()),
