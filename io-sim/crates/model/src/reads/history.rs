@@ -126,7 +126,9 @@ fn check_page(room: &Room, timeline: &Timeline<'_>, call: &Call, result: &Value)
                 .sum::<usize>()
                 > SPACE_LEAST
         };
-        require!(count == limit || !has_more || is_full(), "the page lacks {name} items");
+        let counted =
+            count + earlier_replies(room, call, &timeline.entries[from as usize - 1..to as usize - 1]);
+        require!(counted >= limit || !has_more || is_full(), "the page lacks {name} items");
         result.has(name, has_more)?;
     }
     require!(
@@ -144,6 +146,14 @@ fn check_page(room: &Room, timeline: &Timeline<'_>, call: &Call, result: &Value)
         }
     }
     Ok(())
+}
+
+/// The omitted replies that may count toward a page's limit. The merged order marks a reply only from release 4.
+fn earlier_replies(room: &Room, call: &Call, covered: &[&Entry]) -> u64 {
+    let is_merged = room.regions.is_some() && call.text("order") == "merged";
+    let may_count = is_merged && room.predates_release_4 && call.members["replies"] == false;
+
+    covered.iter().filter(|entry| may_count && entry.kind == MESSAGE && entry.parent > 0).count() as u64
 }
 
 /// A reply that was erased before release 4 still counts.
