@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tigerchat_core::edge::{DeliveryOutcome, Webhook};
 use tigerchat_core::types::TenantId;
 
-use super::mention;
+use super::{first_row, mention};
 use crate::rooms::{harness, restart_from_checkpoint, team};
 use crate::support::gateway::Harness;
 use crate::support::users::{User, column_of};
@@ -137,4 +137,20 @@ fn a_webhook_names_only_those_who_want_to_be_notified() {
         json!(named),
         json!([[["bob", "cy"], ["bob", "guest"]], [null, ["cy"]], [["blocker", "bob", "cy"], null]])
     );
+}
+
+#[test]
+fn the_last_message_is_found_behind_many_erased_ones() {
+    let harness = &mut harness();
+    let mut ada = harness.user(0, "ada");
+    ada.ok(harness, "room_create", json!({"room": "team"}));
+    ada.send(harness, "team", "kept");
+
+    for _ in 0..6 {
+        let seq = ada.send(harness, "team", "mistake");
+        ada.ok(harness, "erase", json!({"room": "team", "seq": seq}));
+        harness.pass(500);
+    }
+
+    assert_eq!(first_row(harness, &mut ada)["last"]["body"], "kept");
 }
