@@ -150,6 +150,7 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_050_017_537, "an unlinked link's older database maps a sequence that a restore has given out again"),
     (180_051_000_770, "the operator's growth leaves no space for the table of global rooms"),
     (180_051_022_155, "the operator's growth leaves no space for the table of stored bytes"),
+    (180_051_042_310, "the bridge's observer reads partial pages at an edge that a shard does not serve"),
 ];
 
 #[test]

@@ -125,7 +125,13 @@ impl Backend {
 
     pub(crate) fn step(&mut self, cluster: &mut dyn Network, now: u64) -> Option<Answered> {
         if let Some((_, frame)) = self.reader.step(cluster, now) {
-            self.is_at_head = frame["changes"]["more"] == false;
+            let is_partial = frame["changes"]["partial"] == true;
+            self.is_at_head = frame["changes"]["more"] == false && !is_partial;
+            if is_partial {
+                // A shard that has reached its edge limit may never serve this edge.
+                self.reader.link.close(cluster, now + PAUSE_MS);
+            }
+
             self.cursor = frame["changes"]["cursor"].as_str().map(String::from);
             for item in frame["changes"]["items"].as_array().into_iter().flatten() {
                 let room = ROOMS.iter().position(|it| item["room"] == *it).expect("there is no other room");
