@@ -2,7 +2,7 @@
 
 use data_encoding::BASE64;
 use serde_json::json;
-use tigerchat_e2ee_core::envelope::{ANSWER, ASK};
+use tigerchat_e2ee_core::envelope::{ANSWER, ASK, JOIN};
 use tigerchat_e2ee_core::{BODY_MAX, Command, Draft, HistoryCommand, Options};
 use tigerchat_e2ee_scenarios::{ModelCrypto, Suite};
 
@@ -45,6 +45,35 @@ fn a_kept_message_is_read_although_its_welcome_has_expired() {
     assert_eq!(bed.read(BOB, ROOM), ["kept"]);
     assert_eq!(bed.text(BOB, ROOM, kept), bed.text(ADA, ROOM, kept));
     assert!(!bed.apps[BOB].store.records.keys().any(|it| it.contains("/ask/")), "the ask's key is deleted");
+}
+
+#[test]
+fn a_device_rejoins_if_the_parts_of_a_later_commit_have_expired() {
+    let mut bed = team(OpenMls);
+    bed.apps[ADA].options.part_bytes = Some(600);
+    bed.start(ADA);
+    bed.send(ADA, ROOM, "before");
+    bed.add("cy");
+    bed.backend("member_set", json!({"room": ROOM, "user": "cy", "role": "member"}));
+    bed.stop(BOB);
+    let cursor = bed.room(ROOM).head();
+    bed.send(ADA, ROOM, "after");
+    bed.stop(ADA);
+    bed.stop(CY);
+
+    // bob skips the parts before the commit exists.
+    let commit = bed.room(ROOM).basis();
+    assert!(commit > cursor + 1, "the commit has parts");
+    let later = bed.room(ROOM).entries.split_off(commit as usize - 1);
+    bed.room(ROOM).first = commit;
+    bed.start(BOB);
+
+    bed.room(ROOM).entries.extend(later);
+    bed.start(BOB);
+    bed.start(ADA);
+    bed.send(ADA, ROOM, "last");
+    assert_eq!(handshakes(&bed, JOIN).len(), 1, "bob has asked to join");
+    assert_eq!(bed.read(BOB, ROOM), ["after", "last"]);
 }
 
 /// The room is at its limit of bytes, and bob is stopped and has missed all messages.

@@ -116,7 +116,7 @@ impl<C: Crypto> Room<C> {
         };
         let Some(payload) = Payload::assemble(data, entry["body"].number("basis"), &part) else {
             // It may have missed a part.
-            if matches!(self.state.standing, Standing::Outside | Standing::Stale) {
+            if self.state.has_gap || matches!(self.state.standing, Standing::Outside | Standing::Stale) {
                 self.miss_commit(cx, Some(author));
             }
             return !self.is_current();

@@ -177,6 +177,7 @@ impl<C: Crypto> Room<C> {
     /// Nothing that was prepared for an earlier basis can be committed any more.
     pub(super) fn pass_fence(&mut self, cx: &mut Context<C>, seq: u64) {
         self.state.basis = seq;
+        self.state.has_gap = false;
         self.parts.remove_all(&|_| true);
         self.drop_handshake(cx);
         self.drop_plan(cx);

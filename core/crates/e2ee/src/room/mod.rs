@@ -79,6 +79,9 @@ struct State {
     /// The texts before this have been dropped.
     first: u64,
     basis: u64,
+    /// Entries after the basis have expired unread. They may have been parts of the next commit.
+    #[serde(default)]
+    has_gap: bool,
     standing: Standing,
     /// The slot of the group, and what its last commit has said.
     slot: bool,

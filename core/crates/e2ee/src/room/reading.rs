@@ -265,6 +265,7 @@ impl<C: Crypto> Room<C> {
         if self.is_located(cx) && self.state.seq + 1 < info.number("first") {
             // A restored store may have sent some of what has expired.
             self.state.allowance = 0;
+            self.state.has_gap = true;
             if self.reading.fence != self.state.basis {
                 self.miss_commit(cx, None);
             }
