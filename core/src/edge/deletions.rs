@@ -376,11 +376,8 @@ impl Deleter<'_> {
 
     fn note(&mut self, shard: ShardId, job: &Job, room: &str) -> bool {
         let subject = Subject { tenant: job.tenant, room, user: &job.user };
-        let deleted = Deleted {
-            person: person_id(job.tenant, &job.user),
-            time: job.state.id,
-            mode: job.state.mode.appointing_owners(false),
-        };
+        let mode = job.state.mode.appointing_owners(false);
+        let deleted = Deleted::whole(person_id(job.tenant, &job.user), job.state.id.get(), mode);
         self.submit(
             shard,
             job,

@@ -44,7 +44,8 @@ impl Chat {
     }
 
     pub(super) fn deletion_of(&self, source: &mut Source<'_>, person: &PersonId) -> Option<Deletion> {
-        Deletion::read_from_bytes(&self.row(source, &id_key(Tag::Deletion, person, &[]))?).ok()
+        let row = self.row(source, &id_key(Tag::Deletion, person, &[]))?;
+        Deletion::read_from_prefix(&row).ok().map(|(deletion, _)| deletion)
     }
 
     /// Stores a finished deletion.

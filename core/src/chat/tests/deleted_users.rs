@@ -17,13 +17,17 @@ const USER: Subject<'static> = Subject { room: "", ..ANN };
 const VAULT: &str = "tigerchat.vault.000102030405060708090a0b0c0d0e0f";
 
 fn deleted_at(time: u64) -> Deleted {
-    Deleted { person: person_id(TENANT, USER.user), time: time.into(), mode: DeletionMode::default() }
+    Deleted::whole(person_id(TENANT, USER.user), time, DeletionMode::default())
 }
 
 /// Notes a deletion of this time, and returns the times of the notes that the shard then has.
 fn note(shard: &mut Harness, time: u64) -> Vec<u64> {
-    let command = Repair::NoteDeletion(deleted_at(time)).command(USER);
-    assert_eq!(shard.run_from_disk(&command).error, None);
+    repair(shard, Repair::NoteDeletion(deleted_at(time)))
+}
+
+/// Returns the times of the deletions that the shard then has.
+fn repair(shard: &mut Harness, repair: Repair<'_>) -> Vec<u64> {
+    assert_eq!(shard.run_from_disk(&repair.command(USER)).error, None);
 
     let mut times = Vec::new();
     let source = &mut Source::new(&mut shard.disk);
@@ -111,6 +115,43 @@ fn a_comparison_repeats_a_deletion_from_a_wrong_clock_only_up_to_its_note() {
 }
 
 #[test]
+fn a_repeat_from_a_wrong_clock_ends_when_it_is_first_stored() {
+    let shard = &mut Harness::of_release(RELEASE);
+    let before = shard.at().time;
+    let deleted = deleted_at(before + 3_600 * SECOND);
+    let first = repair(shard, Repair::DeleteUser { deleted, adds_erasure: false });
+    assert!(matches!(first[..], [time] if (before..=shard.at().time).contains(&time)), "{first:?}");
+
+    let extended = Deleted { time: (first[0] + SECOND).into(), ..deleted };
+    assert_eq!(repair(shard, Repair::DeleteUser { deleted: extended, adds_erasure: true }), first);
+
+    let next = deleted_at(first[0] + SECOND);
+    assert_eq!(repair(shard, Repair::DeleteUser { deleted: next, adds_erasure: false }), [next.time.get()]);
+}
+
+/// The commands that remove what is left of a deleted user.
+fn remains(shard: &mut Harness, deleted: Deleted) -> Vec<Vec<u8>> {
+    let query = RepairQuery::Remains { deleted: deleted.as_bytes(), place: &[], salt: [0; 16] }.to_bytes();
+    let answer = ask(shard, PeopleQuery::Repair { tenant: TENANT, query: &query });
+
+    let mut items = Reader::new(&answer);
+    AnswerHead::decode(&mut items).unwrap();
+    RemainsPage::decode(items).unwrap().commands.into_iter().map(Vec::from).collect()
+}
+
+#[test]
+fn a_repeat_spares_the_next_user_on_a_shard_that_has_its_note_from_a_wrong_clock() {
+    let shard = &mut Harness::of_release(RELEASE);
+    let id = shard.at().time + 3_600 * SECOND;
+    note(shard, id);
+    create_vault(shard, Settings::default());
+
+    let later = deleted_at(shard.at().time + 600 * SECOND);
+    assert_eq!(remains(shard, Deleted { id: id.into(), ..later }).len(), 0);
+    assert_eq!(remains(shard, later).len(), 1, "another deletion reaches the vault");
+}
+
+#[test]
 fn the_owner_leaves_an_immutable_room_that_has_the_name_of_a_vault() {
     let shard = &mut Harness::of_release(RELEASE);
     create_vault(shard, Settings { is_immutable: true, ..Settings::default() });
@@ -145,13 +186,9 @@ fn a_vault_that_a_fork_has_brought_back_is_deleted() {
     let shard = &mut Harness::of_release(RELEASE);
     create_vault(shard, Settings::default());
 
-    let deleted = [deleted_at(shard.at().time + SECOND)];
-    let query = RepairQuery::Remains { deleted: deleted.as_bytes(), place: &[], salt: [0; 16] }.to_bytes();
-    let answer = ask(shard, PeopleQuery::Repair { tenant: TENANT, query: &query });
-    let mut items = Reader::new(&answer);
-    AnswerHead::decode(&mut items).unwrap();
-    for command in RemainsPage::decode(items).unwrap().commands {
-        assert_eq!(shard.run_from_disk(command).error, None);
+    let deleted = deleted_at(shard.at().time + SECOND);
+    for command in remains(shard, deleted) {
+        assert_eq!(shard.run_from_disk(&command).error, None);
     }
 
     assert!(shard.chat.rooms.find(&shard.chat.forest, TENANT, VAULT).is_none());

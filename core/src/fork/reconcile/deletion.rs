@@ -56,8 +56,7 @@ impl Planner<'_> {
         {
             // A lost departure has no time of its own.
             let time = self.last_fork_time(case.fork, tenant);
-            let deleted =
-                Deleted { person: person_id(tenant, user), time: time.into(), mode: DeletionMode::default() };
+            let deleted = Deleted::whole(person_id(tenant, user), time, DeletionMode::default());
             let is_partner = |other: &str| {
                 let mut pair = BTreeSet::new();
                 pair.extend([user, other]);

@@ -73,13 +73,13 @@ impl Planner<'_> {
         let person = change.id.ok_or(Malformed)?;
         let mode = DeletionMode(change.number as u8);
         let time = self.deletion_time(witness.fork, change);
+        let deleted = Deleted { person, time: time.into(), mode, id: change.time.into() };
 
-        let current = self.row(home, change.tenant, UserTable::Deletions, &person)?;
-        if current.is_some_and(|it| it.time >= time && it.as_deleted().mode.covers(mode)) {
+        let current = self.row(home, change.tenant, UserTable::Deletions, &person)?.map(|it| it.as_deleted());
+        if current.is_some_and(|it| it.settles(&deleted) && it.mode.covers(mode)) {
             return Ok(Verdict::InForce);
         }
 
-        let deleted = Deleted { person, time: time.into(), mode };
         let is_held = self.held.contains(&home);
         let is_undated = is_held || witness.changes.iter().any(|it| it.kind == LostKind::UndatedProfiles);
 

@@ -21,6 +21,8 @@ pub(crate) const FITS: &str = "a vector grows, and names are short";
 pub(crate) const ROWS_MAX: u32 = 128;
 /// The most users whose remains are searched at once.
 pub(crate) const DELETED_MAX: u32 = 32;
+/// A greater lead of a deletion's id over a shard's time is no ordinary skew between shards. In nanoseconds.
+const SKEW_MAX: u64 = 60_000_000_000;
 
 /// The command's user is the name that belongs to its id, or empty if that name is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +67,27 @@ pub struct Deleted {
     pub(crate) person: PersonId,
     pub(crate) time: U64,
     pub(crate) mode: DeletionMode,
+    /// The id by which shards recognize it. A repeat may end before this time.
+    pub(crate) id: U64,
+}
+
+impl Deleted {
+    /// A deletion that covers everything up to its id.
+    pub(crate) fn whole(person: PersonId, id: u64, mode: DeletionMode) -> Self {
+        Self { person, time: id.into(), mode, id: id.into() }
+    }
+
+    /// Ends it at a shard's time if it is far ahead of that. A time from a wrong clock would reach the name's next user.
+    pub(crate) fn seen_at(self, time: u64) -> Self {
+        let is_far_ahead = self.time.get().saturating_sub(time) > SKEW_MAX;
+        if is_far_ahead { Self { time: time.into(), ..self } } else { self }
+    }
+
+    /// Whether a repeat of `other` may reach no further. A deletion that ends long before its id is never extended.
+    pub(crate) fn settles(&self, other: &Self) -> bool {
+        let ends_early = self.id.get().saturating_sub(self.time.get()) > SKEW_MAX;
+        self.time >= other.time || (self.id == other.id && ends_early)
+    }
 }
 
 /// The record on a tenant's first shard of the last comparison of its shards.
@@ -176,6 +199,8 @@ pub(crate) struct UserRow {
     pub(crate) keeps_settings: bool,
     /// The index of the tenant's shard that a running deletion has reached.
     pub(crate) running_at: Option<u16>,
+    /// The id of a deletion, whose `time` is that up to which it reaches.
+    pub(crate) deletion_id: u64,
 }
 
 impl UserRow {
@@ -194,6 +219,7 @@ impl UserRow {
             person: self.person,
             time: self.time.into(),
             mode: DeletionMode::erasing(self.flag).keeping_settings(self.keeps_settings),
+            id: self.deletion_id.into(),
         }
     }
 
@@ -206,7 +232,8 @@ impl UserRow {
         out.put_short(self.name.as_bytes())?;
         out.put_u64(self.time)?;
         out.put(&[self.flag.into(), self.keeps_settings.into()])?;
-        out.put_u16(self.running_at.map_or(0, |index| index + 1))
+        out.put_u16(self.running_at.map_or(0, |index| index + 1))?;
+        out.put_u64(self.deletion_id)
     }
 
     pub(crate) fn decode_all(mut items: Reader<'_>) -> Result<Vec<Self>, Malformed> {
@@ -219,6 +246,7 @@ impl UserRow {
                 flag: flag(&mut items)?,
                 keeps_settings: flag(&mut items)?,
                 running_at: items.u16()?.checked_sub(1),
+                deletion_id: items.u64()?,
             });
         }
         Ok(rows)
@@ -361,7 +389,7 @@ mod tests {
 
     #[test]
     fn every_repair_survives_encoding_and_no_prefix_is_one() {
-        let deleted = Deleted { person: [1; 16], time: 2.into(), mode: DeletionMode::erasing(true) };
+        let deleted = Deleted::whole([1; 16], 2, DeletionMode::erasing(true));
         for repair in [
             Repair::Block { blocker: [1; 16], user: "bob", is_on: true, stamp: 3, is_home: false },
             Repair::DeleteUser { deleted, adds_erasure: true },

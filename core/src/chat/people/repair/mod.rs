@@ -10,13 +10,14 @@ use alloc::vec::Vec;
 
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
+use self::notes::NotedDeletion;
 pub(super) use self::queries::answer;
 use super::blocks::Blocker;
 use crate::chat::rows::people::id_key;
 use crate::chat::rows::{Claim, Tag, tenant_of};
 use crate::chat::{Chat, Turn};
 use crate::errors::ErrorCode;
-use crate::store::rows::{Bytes, Life, Source};
+use crate::store::rows::{Bytes, Life, Source, concat};
 use crate::types::TenantId;
 use crate::wire::people::repair::{Comparison, Deleted, Repair};
 use crate::wire::people::{Deletion, PersonId, person_id};
@@ -133,13 +134,16 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> Result<(), ErrorCode> {
         let source = &mut Source::fetched();
+        let deleted = deleted.seen_at(self.timestamp);
         let person = &deleted.person;
         let time = deleted.time.get();
-        if let Some(other) = self.deletion_of(source, person) {
-            if other.id >= time && (!adds_erasure || other.mode.covers(deleted.mode)) {
+        let key = id_key(Tag::Deletion, person, &[]);
+        if let Some(record) = self.row(source, &key).and_then(|it| NotedDeletion::read(&it)) {
+            let other = record.as_deleted(*person);
+            if other.settles(&deleted) && (!adds_erasure || other.mode.covers(deleted.mode)) {
                 return Ok(());
             }
-            if !other.is_done() {
+            if !record.deletion.is_done() {
                 return Err(ErrorCode::ExpectationFailed);
             }
         }
@@ -152,7 +156,7 @@ impl Chat {
             self.delete_profile(person);
         }
         self.remove_devices(person, time);
-        self.put_result(&id_key(Tag::Deletion, person, &[]), finished(deleted).as_bytes());
+        self.put_result(&key, &concat(&[finished(deleted).as_bytes(), deleted.id.as_bytes()]));
 
         // The new round stops an edge whose comparison has passed this user.
         let record = self.comparison(source, subject.tenant);

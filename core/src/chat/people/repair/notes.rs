@@ -8,40 +8,49 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use super::finished;
+use crate::chat::Chat;
 use crate::chat::rows::Tag;
 use crate::chat::rows::people::id_key;
-use crate::chat::{Chat, SECOND};
 use crate::store::rows::{Bytes, Source, concat};
 use crate::wire::people::repair::Deleted;
-use crate::wire::people::{Deletion, REPORTS, person_id};
+use crate::wire::people::{Deletion, PersonId, REPORTS, person_id};
 use crate::wire::rooms::Subject;
-
-/// A greater lead of a deletion's id over the time of its note is no ordinary skew between shards.
-const SKEW_MAX: u64 = 60 * SECOND;
 
 /// A note, or the first shard's own record.
 pub(super) struct NotedDeletion {
     pub(super) deletion: Deletion,
-    /// Its id, unless this shard has stored it earlier. The id is then from a clock that was ahead.
-    begun: u64,
+    /// The time at which a note was stored, or the id that a repeated deletion had at first.
+    suffix: Option<u64>,
 }
 
 impl NotedDeletion {
     pub(super) fn read(value: &[u8]) -> Option<Self> {
         let (deletion, rest) = Deletion::read_from_prefix(value).ok()?;
-        let stored = U64::read_from_bytes(rest).map_or(u64::MAX, U64::get);
-        Some(Self { deletion, begun: stored.min(deletion.id.get()) })
+        Some(Self { deletion, suffix: U64::read_from_bytes(rest).ok().map(U64::get) })
     }
 
-    /// The time up to which a comparison repeats it. An id from a wrong clock would reach the name's next user.
-    pub(super) fn bound(&self) -> u64 {
-        let id = self.deletion.id.get();
-        if id - self.begun > SKEW_MAX { self.begun } else { id }
+    /// Such a record does not show that the deletion has passed its shard.
+    pub(super) fn is_repeat(&self) -> bool {
+        self.deletion.step == 0 && self.deletion.is_done()
+    }
+
+    /// Its id, unless this shard has stored it earlier. The id is then from a clock that was ahead.
+    pub(super) fn begun(&self) -> u64 {
+        self.suffix.unwrap_or(u64::MAX).min(self.deletion.id.get())
+    }
+
+    /// What a comparison repeats.
+    pub(super) fn as_deleted(&self, person: PersonId) -> Deleted {
+        let deleted = Deleted::whole(person, self.deletion.id.get(), self.deletion.mode);
+        match self.suffix {
+            Some(id) if self.is_repeat() => Deleted { id: id.into(), ..deleted },
+            _ => deleted.seen_at(self.begun()),
+        }
     }
 
     /// Whether this is the deletion with which the period starts, or one that began within it.
-    pub(super) fn is_within(&self, period: &RangeInclusive<u64>) -> bool {
-        self.deletion.id == *period.start() || period.contains(&self.begun)
+    fn is_within(&self, period: &RangeInclusive<u64>) -> bool {
+        self.deletion.id == *period.start() || period.contains(&self.begun())
     }
 }
 
@@ -78,7 +87,7 @@ impl Chat {
     /// A revived deletion leaves the note of a later one, which may be the last record of that.
     pub(super) fn note_deletion(&mut self, subject: Subject<'_>, deleted: Deleted) {
         let noted = self.noted_deletion(&mut Source::fetched(), subject);
-        if noted.is_some_and(|it| it.begun > deleted.time.get()) {
+        if noted.is_some_and(|it| it.begun() > deleted.time.get()) {
             return;
         }
 

@@ -185,8 +185,10 @@ impl Chat {
                 UserTable::Deletions => {
                     let Some(noted) = NotedDeletion::read(value) else { return true };
                     let deletion = noted.deletion;
+                    let deleted = noted.as_deleted(*person);
                     UserRow {
-                        time: noted.bound(),
+                        time: deleted.time.get(),
+                        deletion_id: deleted.id.get(),
                         flag: deletion.mode.erases(),
                         keeps_settings: deletion.mode.keeps_settings(),
                         running_at: (!deletion.is_done()).then_some(deletion.place.shard.get()),

@@ -88,9 +88,8 @@ fn has_passed(chat: &Chat, source: &mut Source<'_>, deleted: &Deleted) -> bool {
     let mut has_passed = false;
     source.scan(&chat.forest, &id_key(Tag::Deletion, &deleted.person, &[]), &[], &mut |_, value| {
         let Some(own) = NotedDeletion::read(value) else { return true };
-        let is_repeat = own.deletion.step == 0 && own.deletion.is_done();
-        let since = deleted.time.get()..=u64::MAX;
-        has_passed = !is_repeat && own.is_within(&since) && own.deletion.mode.covers(deleted.mode);
+        let is_same_or_later = own.deletion.id == deleted.id || own.begun() >= deleted.time.get();
+        has_passed = !own.is_repeat() && is_same_or_later && own.deletion.mode.covers(deleted.mode);
         !has_passed
     });
     has_passed

@@ -83,11 +83,7 @@ impl Shard {
 
     /// The sequences that a repeated deletion of zed would erase.
     fn erasures_of_deletion(&self, op: u64, erases: bool) -> Vec<u64> {
-        let deleted = Deleted {
-            person: person_id(TENANT, ZED.user),
-            time: time_of(op).into(),
-            mode: DeletionMode::erasing(erases),
-        };
+        let deleted = Deleted::whole(person_id(TENANT, ZED.user), time_of(op), DeletionMode::erasing(erases));
         let answer =
             self.ask(RepairQuery::Remains { deleted: deleted.as_bytes(), place: &[], salt: [1; 16] });
 
