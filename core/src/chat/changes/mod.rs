@@ -15,6 +15,8 @@ use crate::types::TenantId;
 
 /// The tables take at most one in this many of the spare blocks, unless the smallest need more.
 const SHARE: u64 = 2;
+/// The longest list of deletions that a shard adds although its tables have grown to their limit.
+const LATE_DELETIONS_MAX: u32 = 256;
 
 impl Chat {
     /// The deletions that the shard lists, oldest first: each room's tenant, name and epoch, and the time.
@@ -62,10 +64,11 @@ impl Chat {
         let names = self.forest.slots(LongNameRow::TABLE).max(1);
         for deletions in (0..=rooms.ilog2()).map(|halvings| rooms >> halvings) {
             let shapes = self.shapes_with_changes(deletions);
-            let fits = if deletions > 1 {
-                self.forest.grow(self.forest.rooms(), &shapes, SHARE)
+            let share = if deletions > 1 { SHARE } else { 1 };
+            let fits = if deletions > LATE_DELETIONS_MAX {
+                self.forest.grow(self.forest.rooms(), &shapes, share)
             } else {
-                tables::add_late(&mut self.forest, turn.rules, &shapes, 1)
+                tables::add_late(&mut self.forest, turn.rules, &shapes, share)
             };
 
             if fits {
