@@ -32,10 +32,14 @@ struct Region {
 }
 
 impl Region {
-    fn new(name: &'static str, mut harness: Harness) -> Self {
+    fn new(name: &'static str, harness: Harness) -> Self {
+        Self::of_release(name, harness, RELEASE)
+    }
+
+    fn of_release(name: &'static str, mut harness: Harness, release: u32) -> Self {
         let is_upgraded = (0..100).any(|_| {
             harness.pass(20);
-            harness.cluster.replica(0).machine().release() == RELEASE
+            harness.cluster.replica(0).machine().release() == release
         });
         assert!(is_upgraded);
 

@@ -8,7 +8,7 @@ use super::{
     AP, EU, NAMES, Region, US, assert_converged, carry, create, export, heal, import, regions, world,
 };
 use crate::rooms::capacity::grow;
-use crate::rooms::{harness_with, restart_from_checkpoint};
+use crate::rooms::{harness_of_release, harness_with, restart_from_checkpoint, upgrade};
 use crate::support::users::{column, number};
 
 #[test]
@@ -164,6 +164,28 @@ fn a_mute_by_a_restored_home_leaves_the_ban_that_it_has_lost() {
     }
 }
 
+#[test]
+fn a_peer_of_release_3_gets_back_the_ban_that_a_departure_has_undone_once_it_is_upgraded() {
+    let [eu, us] = regions();
+    let all = &mut [eu, us, Region::of_release(NAMES[AP], harness_of_release(3), 3)];
+    let has_ban = |region: &mut Region| region.roles().to_string().contains("banned");
+    create(all);
+    carry(all, EU, US).unwrap();
+
+    // us has not heard from ap, and its departure has the later id.
+    all[EU].ok("ada", "member_set", json!({"user": "bob", "role": "banned"}));
+    all[US].harness.pass(1_000);
+    all[US].ok("bob", "member_remove", json!({"user": "bob"}));
+    heal(all);
+    assert_eq!(all.each_mut().map(has_ban), [true, true, false]);
+
+    upgrade(&mut all[AP].harness);
+    all[AP].users.clear();
+    all[AP].send("ada", "upgraded");
+    heal(all);
+    assert_eq!(all.each_mut().map(has_ban), [true; 3]);
+}
+
 /// `us` has lost the room. In `eu` its first entry has expired, and it has a member whom `ap` does not know.
 fn after_loss() -> [Region; 3] {
     let mut all = keeping([1, 100, 100]);
@@ -260,9 +282,9 @@ pub(super) fn keeping<const N: usize>(counts: [u32; N]) -> [Region; N] {
     })
 }
 
-#[test]
-fn a_shard_whose_tables_have_grown_to_their_limit_gets_its_first_global_room() {
-    let eu = &mut Region::new("eu", harness_with(Limits { rooms: 400, ..Limits::tiny() }));
+/// A region whose tables have grown to their limit.
+fn fully_grown() -> Region {
+    let mut eu = Region::new("eu", harness_with(Limits { rooms: 400, ..Limits::tiny() }));
     for step in (0..20).rev() {
         // A checkpoint renews the spare blocks, so that only the limit refuses a step.
         restart_from_checkpoint(&mut eu.harness);
@@ -271,6 +293,27 @@ fn a_shard_whose_tables_have_grown_to_their_limit_gets_its_first_global_room() {
     }
 
     restart_from_checkpoint(&mut eu.harness);
+    eu
+}
+
+#[test]
+fn a_shard_whose_tables_have_grown_to_their_limit_gets_its_first_global_room() {
+    let eu = &mut fully_grown();
     eu.ok("ada", "room_create", json!({"regions": NAMES}));
     restart_from_checkpoint(&mut eu.harness);
+}
+
+#[test]
+fn a_shard_whose_tables_have_grown_to_their_limit_lists_several_deletions() {
+    let eu = &mut fully_grown();
+    eu.ok("ada", "room_create", json!({"regions": NAMES}));
+    restart_from_checkpoint(&mut eu.harness);
+    let cursor = eu.ok("relay", "changes", json!({"after": "now"}))["cursor"].take();
+
+    for room in ["one", "two", "three"] {
+        eu.ok("ada", "room_create", json!({"room": room}));
+        eu.ok("ada", "room_delete", json!({"room": room}));
+    }
+    let page = eu.ok("relay", "changes", json!({"after": cursor}));
+    assert_eq!(page["items"].as_array().unwrap().iter().filter(|it| it["deleted"] == true).count(), 3);
 }

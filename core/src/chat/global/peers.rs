@@ -189,8 +189,10 @@ impl Chat {
         let bit: u8 = 1 << roles.own;
         let row = GlobalRow::at_mut(&mut self.forest, id);
         let has_upgraded = theirs.creation.is_some() && row.state().upgraded & bit == 0;
-        if has_upgraded && (row.gaps > 0 || own.ids.len() > 1) {
-            // It has ignored the ranks of a room that has grown or merged, which the state corrects.
+        // A room of release 4 takes a peer for upgraded until its first batch, and so lets every region moderate.
+        let needs_ranks = row.gaps > 0 || own.ids.len() > 1 || row.state().creation != 0;
+        if has_upgraded && needs_ranks {
+            // It has ignored the ranks, which the state corrects.
             row.note_retraction();
             self.notify_relays(turn, id);
         }

@@ -12,11 +12,25 @@ pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(),
         return Ok(());
     };
     let Some(removal) = removal_of(run, copy, user, &|_| false).filter(|it| it < seq) else { return Ok(()) };
+    if excuse("global-ban-at-release-3", has_undone(run, copy, user, removal)) {
+        return Ok(());
+    }
 
     // A peer's state brings an admission without its entry.
     let with_state = removal_of(run, copy, user, &|id| run.was_sent_as_state(region, room, id));
     require(excuse("global-state-before-entry", with_state.is_none_or(|it| *seq <= it)), || {
         format!("{user} gets entry {seq} of {copy}, but was removed by entry {removal}")
+    })
+}
+
+/// Whether the copy may have applied a user's own step under release 3, which lets the later id win over their removal.
+fn has_undone(run: &Run, copy: &RoomCopy, user: &str, removal: u64) -> bool {
+    let removal_id = copy.entries.values().find(|it| it.seq == removal).map(|it| it.id);
+    copy.entries.values().any(|entry| {
+        let is_own_step = entry.kind == kind::MEMBER
+            && entry.author == user
+            && run.originals[&entry.id].body["user"] == user;
+        is_own_step && !entry.is_superseded && entry.view.is_none() && Some(entry.id) > removal_id
     })
 }
 
