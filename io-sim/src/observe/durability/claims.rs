@@ -159,15 +159,19 @@ impl World<'_> {
         was_to_lead && cannot_be_committed(members, (log_view, op), primary_lacks, view_of)
     }
 
-    /// Whether a disk proves that an op of this log view was never durable on it: nothing can have removed the entry.
+    /// Whether a disk proves that its log of this log view was never durable up to an op: an entry is missing, and
+    /// nothing can have removed it. A primary counts its own copy of an entry only once all earlier ones are durable.
     fn never_stored(&self, place: Place, (log_view, op): (u64, u64)) -> bool {
-        let keeps_log =
-            |it: &Superblock| it.log_view == log_view && it.checkpoint.op() < op && !it.transferring;
+        if self.is_victim(place) || self.lost.contains(place) {
+            return false;
+        }
+        let read = Read::new();
         let Some(disk) = &self.processes[place].disk else { return false };
-        !self.is_victim(place)
-            && !self.lost.contains(place)
-            && self.superblock(place, &Read::new()).is_some_and(keeps_log)
-            && disk.entry_at(self.slot_sectors(op).start).is_none_or(|(of, _)| of < op)
+        let Some(superblock) = self.superblock(place, &read) else { return false };
+
+        let keeps_log = superblock.log_view == log_view && !superblock.transferring;
+        let is_missing = |op| disk.entry_at(self.slot_sectors(op).start).is_none_or(|(of, _)| of < op);
+        keeps_log && (superblock.checkpoint.op() + 1..=op).any(is_missing)
     }
 
     fn slot_sectors(&self, op: u64) -> std::ops::Range<usize> {
