@@ -49,6 +49,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_051_025_851, "a resumed backup brings back a text after the wait for answers"),
         (180_051_027_647, "a blocked user writes to a group at release 3"),
         (180_052_001_351, "a merged page without replies counts a reply of release 3"),
+        (180_053_015_797, "a shard's time stands still between two deletions"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }
@@ -151,6 +152,12 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_051_000_770, "the operator's growth leaves no space for the table of global rooms"),
     (180_051_022_155, "the operator's growth leaves no space for the table of stored bytes"),
     (180_051_042_310, "the bridge's observer reads partial pages at an edge that a shard does not serve"),
+    (180_053_001_850, "a primary loses an entry in a power loss, and keeps the next one"),
+    (180_053_007_685, "the operator repeats a room's deletion while a file is forwarded from it"),
+    (180_053_011_485, "the parts of a commit expire before a device has read them"),
+    (180_053_016_055, "a direct room is opened, and its reply is lost until a fork"),
+    (180_053_022_505, "a ban and a departure are concurrent before a peer is known to run release 3"),
+    (180_053_025_215, "a shard that was restarted empty serves under release 2"),
 ];
 
 #[test]

@@ -143,10 +143,19 @@ fn size_of(state: &State, call: &Call) -> u64 {
     original.map_or(call.members.number("size"), |it| it.size)
 }
 
-pub(crate) fn check_original(tenant: &State, call: &Call, refusals: &mut Refusals) {
+/// The generator keeps clients' changes to a forward's original out of its round, but cannot hold back the operator.
+pub(crate) fn check_original(write: Write<'_>, refusals: &mut Refusals) {
+    let Write { call, tenant, .. } = write;
     if call.method != "forward" {
         return;
     }
+    if write.races_repeat {
+        for error in [UNKNOWN, "room_unknown", "not_member", "banned"] {
+            refusals.perhaps(true, error);
+        }
+        return;
+    }
+
     match tenant.enter(call.text("from_room"), call.user(), call.is_admin()) {
         Ok(room) => check_served(room, call.text("attachment"), refusals),
         Err(error) => refusals.when(true, error),

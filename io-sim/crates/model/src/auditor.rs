@@ -133,6 +133,7 @@ impl Auditor {
             answer.outcome.iter().try_for_each(|result| self.shards.locate(room_of(call, answer), result))?;
         }
 
+        let is_repaired = |room| answered().any(|(call, _)| call.client == OPERATOR && call.room() == room);
         let touched =
             BTreeSet::from_iter(writes().map(|(call, answer, _)| self.shard_of(setup, call, answer)));
         for shard in touched {
@@ -147,6 +148,7 @@ impl Auditor {
                 start,
                 tenant: self.shards.latest(),
                 earlier: is_late.then(|| self.shards.get(self.shards.home(call.room()))),
+                races_repeat: is_repaired(call.text("from_room")),
             }));
 
             // An outage can leave dozens of executions, and after a wrong first choice the search would try all their orders.

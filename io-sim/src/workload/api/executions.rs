@@ -116,6 +116,8 @@ fn signature<'a>(action: &Action<'a>) -> Option<Signature<'a>> {
 
 fn has_key(action: &Action<'_>, given: Option<GivenKey<'_>>) -> bool {
     let key = match action {
+        // Its key is opaque, but always the edge's own.
+        Action::Entry(_, Change::Create { kind: RoomKind::Direct, .. }) => return given.is_none(),
         Action::Plain(ChatCommand::Publish(entry)) | Action::Entry(entry, _) => entry.key,
         Action::Plain(ChatCommand::Erase(erase)) | Action::Moderate(erase) => erase.key,
         _ => return given.is_none(),

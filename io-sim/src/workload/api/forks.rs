@@ -143,6 +143,12 @@ impl World<'_> {
         follower.route = None;
         self.api().requests.fork(fork.shard, fork.op);
 
+        // A shard that is restarted empty goes through all releases again.
+        if is_own && fork.op == 0 {
+            self.api().has_rules = false;
+            self.report_rules();
+        }
+
         let fork = tigerchat_model::Fork {
             is_restore: fork.cause == Operation::Restore,
             shard: fork.shard.0.into(),

@@ -96,7 +96,8 @@ impl World<'_> {
 
         let is_strict = |shard: &ShardId| {
             let places = self.groups.get(shard).into_iter().flat_map(|group| &group.places);
-            places.filter_map(|place| self.replica(*place)).any(|it| has_all_features(it.machine()))
+            let current = places.filter(|place| self.is_current(**place));
+            current.filter_map(|place| self.replica(*place)).any(|it| has_all_features(it.machine()))
         };
         let tenants = self.cluster.seen.directory.tenants.iter().filter(|it| TENANTS.contains(&it.id));
         let mut shards = tenants.flat_map(|it| &it.shards).peekable();

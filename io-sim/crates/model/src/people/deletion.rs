@@ -207,9 +207,9 @@ impl Deletion {
             if self.script.is_empty()
                 && setup.has_accounts
                 && self.across_fork.is_none()
-                && let Some(time) = self.revoked
+                && self.revoked.is_some()
             {
-                self.epilogue = Epilogue::plan(setup, &self.after, &self.user, time);
+                self.epilogue = Epilogue::plan(setup, &self.after, &self.user);
             }
             verdict
         } else {

@@ -37,6 +37,8 @@ pub(crate) struct Write<'a> {
     pub(crate) tenant: &'a State,
     /// The states of its room's shard, if it may have been sent in an earlier round.
     pub(crate) earlier: Option<&'a Versions>,
+    /// The operator has repeated a lost change in its `from_room`, in the same round.
+    pub(crate) races_repeat: bool,
 }
 
 impl<'a> Write<'a> {
@@ -106,7 +108,7 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
     let mut refusals = refusals(state, write);
     targets::check(state, write, &mut refusals);
     setup.tables.allow(call, setup, &mut refusals);
-    attachments::check_original(write.tenant, call, &mut refusals);
+    attachments::check_original(write, &mut refusals);
     attachments::check_bytes(state, call, setup, &mut refusals);
     if setup.has_tenant_share {
         quotas::check_tenant(state, call, setup.has_earlier_rooms, &mut refusals);
@@ -139,7 +141,17 @@ pub(crate) fn judge(state: &State, mut write: Write<'_>) -> Verdict<Option<State
 /// Whether a write could have an effect if it were executed in this state.
 pub(crate) fn may_execute(state: &State, setup: &Setup, call: &Call, when: When) -> bool {
     let answer = &Answer { outcome: Ok(Value::Null), follows_unknown: true };
-    let write = Write { setup, call, answer, when, floor: 0, start: state, tenant: state, earlier: None };
+    let write = Write {
+        setup,
+        call,
+        answer,
+        when,
+        floor: 0,
+        start: state,
+        tenant: state,
+        earlier: None,
+        races_repeat: false,
+    };
     let mut refusals = refusals(state, write);
     setup.shares.inspect(|shares| quotas::check(state, call, *shares, &mut refusals));
 

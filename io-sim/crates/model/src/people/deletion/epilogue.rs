@@ -38,14 +38,14 @@ pub(super) struct Epilogue {
     room: String,
     /// The sequence of the report.
     report: u64,
-    /// It is part of each name and key.
-    label: u64,
+    /// It is part of each name and key, and differs between scenes.
+    label: String,
 }
 
 impl Epilogue {
     /// `state` is the state after the deletion of `user`.
-    pub(super) fn plan(setup: &Setup, state: &State, user: &str, label: u64) -> Self {
-        let mut script = Self { label, ..Self::default() };
+    pub(super) fn plan(setup: &Setup, state: &State, user: &str) -> Self {
+        let mut script = Self { label: user.trim_end_matches('~').into(), ..Self::default() };
         let is_blocked = state.people.block_pairs().any(|(_, blocked)| blocked == user);
         let mut rooms =
             state.direct_ids.iter().filter(|(_, id)| state.rooms.contains_key(*id) && !is_blocked);
