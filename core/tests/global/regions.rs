@@ -8,7 +8,7 @@ use super::{
     AP, EU, NAMES, Region, US, assert_converged, carry, create, export, heal, import, regions, world,
 };
 use crate::rooms::capacity::grow;
-use crate::rooms::{harness_of_release, harness_with, restart_from_checkpoint, upgrade};
+use crate::rooms::{harness, harness_of_release, harness_with, restart_from_checkpoint, upgrade};
 use crate::support::users::{column, number};
 
 #[test]
@@ -184,6 +184,20 @@ fn a_peer_of_release_3_gets_back_the_ban_that_a_departure_has_undone_once_it_is_
     all[AP].send("ada", "upgraded");
     heal(all);
     assert_eq!(all.each_mut().map(has_ban), [true; 3]);
+}
+
+#[test]
+fn only_the_home_moderates_a_room_from_a_peer_of_release_3_that_arrives_through_another() {
+    let all = &mut [
+        Region::of_release(NAMES[EU], harness_of_release(3), 3),
+        Region::new(NAMES[US], harness()),
+        Region::new(NAMES[AP], harness()),
+    ];
+    create(all);
+    carry(all, EU, US).unwrap();
+    carry(all, US, AP).unwrap();
+
+    assert_eq!(all[AP].error("bob", "member_remove", json!({"user": "bob"})), "not_home");
 }
 
 /// `us` has lost the room. In `eu` its first entry has expired, and it has a member whom `ap` does not know.

@@ -293,6 +293,9 @@ impl Chat {
             if first.item.head.kind == KIND_STATE {
                 row.state_mut().flags |= CopyState::IS_PARTIAL;
                 row.gaps |= 1;
+            } else if row.state().creation == 0 {
+                // Its creator ran release 3, and may still do so.
+                row.state_mut().upgraded = 0;
             }
         }
         row.put(&mut self.forest, id);
