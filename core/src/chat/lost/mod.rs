@@ -122,6 +122,7 @@ pub struct LostChange {
     pub tenant: TenantId,
     pub room: String,
     pub user: String,
+    /// For a user's deletion, its id if that is after its `time`.
     pub epoch: u64,
     pub number: u64,
     /// Unix nanoseconds: of a change that concerns no room, or of an erased entry that may be from after the fork. For a global
@@ -467,6 +468,7 @@ impl Search<'_> {
                 self.sink.change(LostChange {
                     id: Some(row.person),
                     time: row.time,
+                    epoch: if row.deletion_id > row.time { row.deletion_id } else { 0 },
                     number: if table == UserTable::Deletions {
                         row.as_deleted().mode.0.into()
                     } else {

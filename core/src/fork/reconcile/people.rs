@@ -73,7 +73,8 @@ impl Planner<'_> {
         let person = change.id.ok_or(Malformed)?;
         let mode = DeletionMode(change.number as u8);
         let time = self.deletion_time(witness.fork, change);
-        let deleted = Deleted { person, time: time.into(), mode, id: change.time.into() };
+        let id = change.time.max(change.epoch);
+        let deleted = Deleted { person, time: time.into(), mode, id: id.into() };
 
         let current = self.row(home, change.tenant, UserTable::Deletions, &person)?.map(|it| it.as_deleted());
         if current.is_some_and(|it| it.settles(&deleted) && it.mode.covers(mode)) {
