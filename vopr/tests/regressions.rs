@@ -262,6 +262,7 @@ fn matrix_seeds_that_once_failed_pass() {
         (180_048_842_358, "new entries expire while the bridge looks for its position after a restore"),
         (180_048_842_819, "a search succeeds at a start, between failed ones"),
         (180_048_856_503, "the homeserver loses a reaction's redaction whose command has had no reply"),
+        (180_054_005_817, "an unlinked link's older database is rebuilt while a replaced room is unreadable"),
     ] {
         assert_eq!(vopr::run::run_seed(&io_sim::Plan::MATRIX, seed, false).failure, None, "{cause}");
     }

@@ -1,14 +1,16 @@
 //! The upgrade of a Matrix room, which replaces it with another.
 //!
 //! Invariant: a replaced room keeps none of the link's events without a mapping, because no erasure would reach one.
+//! After `unlink`, no erasure reaches any event, so an entry's only copy stays.
 
 use crate::failure::{Code, Result, unless_refused};
-use crate::links::{Context, ReplacedRoom, create};
+use crate::links::{Context, Ending, ReplacedRoom, create};
 use crate::matrix::event::Event;
 use crate::matrix::state::RoomState;
 use crate::outbound::{levels, sending};
 use crate::output::Report;
 use crate::owed::redactions;
+use crate::recovery::events;
 
 pub(super) async fn follow(cx: &Context, tombstone: &Event) -> Result {
     let Some(room) = tombstone.content()["replacement_room"].as_str() else { return Ok(()) };
@@ -45,6 +47,17 @@ async fn report_hidden_history(cx: &Context, room: &str) -> Result {
     Ok(())
 }
 
+/// A rebuild maps nothing in a room that the bot cannot read at that time.
+async fn is_spared(cx: &Context, event: &Event) -> Result<bool> {
+    if cx.record().ending != Some(Ending::Unlinked) {
+        return Ok(false);
+    }
+    match events::is_intact_copy(cx, event).await {
+        Err(failure) if !failure.temporary => Ok(false),
+        result => result,
+    }
+}
+
 /// Redacts the events that were on their way to a room when it was replaced.
 pub(crate) async fn redact_strays(cx: &Context) -> Result {
     let (rooms, now) = (cx.record().replaced.clone(), cx.unix());
@@ -52,7 +65,7 @@ pub(crate) async fn redact_strays(cx: &Context) -> Result {
         let mut from = token.clone();
         while let Some(page) = unless_refused(cx.timeline(id, from, false).await)? {
             for event in page.events.iter().flatten().filter(|it| cx.names.is_ours(&it.sender)) {
-                if sending::has_mark(cx, event) && !cx.has_seen(&event.id) {
+                if sending::has_mark(cx, event) && !cx.has_seen(&event.id) && !is_spared(cx, event).await? {
                     redactions::redact(cx, id, &event.id, &event.sender).await?;
                 }
             }

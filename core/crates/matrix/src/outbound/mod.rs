@@ -11,7 +11,7 @@ pub(crate) mod mentions;
 mod messages;
 pub(crate) mod origins;
 pub(crate) mod position;
-mod removed_files;
+pub(crate) mod removed_files;
 pub(crate) mod sending;
 mod titles;
 

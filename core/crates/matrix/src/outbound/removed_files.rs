@@ -46,6 +46,15 @@ pub(super) async fn carry(cx: &Context, edit: &Entry) -> Result {
     Ok(())
 }
 
+pub(crate) async fn has_any(cx: &Context, message: &Entry) -> Result<bool> {
+    for file in media::files_of(message) {
+        if is_removed(cx, message.seq, &file).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 async fn is_removed(cx: &Context, seq: u64, file: &Value) -> Result<bool> {
     let query = json!({"attachment": file["id"], "seq": seq, "consistency": "linearizable"});
     match cx.command::<Value>(None, "download", query).await {

@@ -16,7 +16,7 @@ use crate::matrix::event::Event;
 use crate::matrix::{MESSAGE_EVENT, REACTION_EVENT, REDACTION_EVENT, Timeline};
 use crate::media;
 use crate::outbound::sending::{self, MARK};
-use crate::outbound::{levels, members};
+use crate::outbound::{levels, members, removed_files};
 use crate::owed::{redactions, users};
 
 /// The most entries of one millisecond that are compared with a redacted event.
@@ -89,6 +89,19 @@ fn is_second_copy(cx: &Context, event: &Event) -> bool {
     let mapped = events.nth(number_in(&mark["file"]) as usize);
 
     mapping.time == Some(event.time()) && mapped.is_some_and(|it| !it.is_empty() && *it != event.id)
+}
+
+/// Whether an unmapped event of the link is the only copy of an entry, and shows nothing that has been erased or removed.
+pub(crate) async fn is_intact_copy(cx: &Context, event: &Event) -> Result<bool> {
+    let seq = number_in(&event.content()[MARK]["seq"]);
+    let Some(entry) = cx.entry(seq).await? else { return Ok(false) };
+    if entry.erased || !shows(cx, event, &entry) || is_second_copy(cx, event) {
+        return Ok(false);
+    }
+
+    let message = if entry.kind == MESSAGE { Some(entry) } else { cx.entry(entry.parent).await? };
+    let Some(message) = message.filter(|it| !it.erased) else { return Ok(false) };
+    Ok(!removed_files::has_any(cx, &message).await?)
 }
 
 pub(super) async fn match_page(cx: &Context, survey: &mut Survey, page: &Timeline) -> Result {
