@@ -305,7 +305,11 @@ fn flip(stage: &mut Stage, round: usize, area: Area, live: bool) -> Instant {
     let replica = if round.is_multiple_of(2) { stage.backup(round / 2) } else { stage.primary() };
     if live {
         damage(stage, replica, round, area);
+    } else if matches!(area, Area::Checkpoint) {
+        // This waits for the first checkpoint with such a block, which a killed replica would never write.
+        stage.cluster.block_of(replica, OPENED[round % OPENED.len()]);
     }
+
     let at = stage.fault(|cluster| cluster.kill(replica));
     if !live {
         damage(stage, replica, round, area);
