@@ -73,10 +73,12 @@ impl<C: Crypto> Room<C> {
                 seq,
                 time: entry.text("time").into(),
             });
-            self.confirm_key_of(cx, entry);
         } else {
             self.state.time = entry.number("time");
         }
+
+        // A message may have been acknowledged before a fork, and be read only after it.
+        self.confirm_key_of(cx, entry);
         match entry.number("kind") {
             ERASURE => {
                 let erased = entry["body"].number("erased");

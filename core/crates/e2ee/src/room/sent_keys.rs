@@ -55,7 +55,7 @@ impl<C: Crypto> Room<C> {
     }
 
     fn confirm_keys(&mut self, cx: &Context<C>, has_survived: &dyn Fn(&SentKey) -> bool) {
-        let survivors = self.sent_keys.iter().filter(|(_, it)| has_survived(it));
+        let survivors = self.sent_keys.iter().filter(|(_, it)| it.cluster != cx.cluster && has_survived(it));
         let names = Vec::from_iter(survivors.map(|(name, _)| name.clone()));
 
         for name in names {
