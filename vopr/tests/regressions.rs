@@ -49,7 +49,7 @@ fn swarm_seeds_that_once_failed_pass() {
         (180_051_025_851, "a resumed backup brings back a text after the wait for answers"),
         (180_051_027_647, "a blocked user writes to a group at release 3"),
         (180_052_001_351, "a merged page without replies counts a reply of release 3"),
-        (180_053_015_797, "a shard's time stands still between two deletions"),
+        (180_053_015_797, "a shard's time stalls between two deletions"),
     ] {
         assert_eq!(judge(&Recipe::of(&io_sim::Plan::SWARM, seed)), None, "{cause}");
     }

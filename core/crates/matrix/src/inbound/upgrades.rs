@@ -47,7 +47,8 @@ async fn report_hidden_history(cx: &Context, room: &str) -> Result {
     Ok(())
 }
 
-/// A rebuild maps nothing in a room that the bot cannot read at that time.
+/// Whether an unmapped event stays at `unlink`. It may be valid, because a rebuild maps nothing in a room that the bot
+/// cannot read at that time.
 async fn is_spared(cx: &Context, event: &Event) -> Result<bool> {
     if cx.record().ending != Some(Ending::Unlinked) {
         return Ok(false);
