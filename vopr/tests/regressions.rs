@@ -159,6 +159,7 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_053_022_505, "a ban and a departure are concurrent before a peer is known to run release 3"),
     (180_053_025_215, "a shard that was restarted empty serves under release 2"),
     (180_054_007_795, "a message with a key is acknowledged before a fork, and read after it"),
+    (180_054_016_460, "the lost region completes a split after a promotion has forked its source"),
 ];
 
 #[test]

@@ -22,6 +22,9 @@ use crate::world::network::Place;
 /// How a replica's report begins its progress in a split, once it has had its purge.
 const PURGED: TenantId = TenantId(4);
 
+/// The highest epoch and head of each room.
+type Heads = BTreeMap<(TenantId, String), (u64, u64)>;
+
 /// The newest of everything that any machine has had.
 #[derive(Default)]
 pub(crate) struct Seen {
@@ -40,8 +43,9 @@ pub(crate) struct Seen {
     pub(crate) split_shards: BTreeSet<ShardId>,
     /// The map at the start of the first split.
     pub(crate) unsplit_map: Option<ShardMap>,
-    /// The highest epoch and head of each room.
-    heads: BTreeMap<(TenantId, String), (u64, u64)>,
+    heads: Heads,
+    /// The same in abandoned histories, by their shard.
+    abandoned_heads: BTreeMap<ShardId, Heads>,
     shards: BTreeMap<History, SeenShard>,
 }
 
@@ -61,6 +65,22 @@ impl Seen {
     pub(crate) fn forget_cluster(&mut self) {
         let Self { messages, split_shards, .. } = std::mem::take(self);
         *self = Self { messages, split_shards, ..Self::default() };
+    }
+
+    /// The lost side of a fork can complete a split, whose new shard begins with entries that no record has shown.
+    fn observe_abandoned(&mut self, history: History, replica: &Replica<Chat>) {
+        let seen = self.shards.entry(history).or_default();
+        let commit = replica.observe().commit;
+        if self.split_shards.is_empty() || commit <= seen.commit {
+            return;
+        }
+
+        seen.commit = commit;
+        let heads = self.abandoned_heads.entry(history.shard).or_default();
+        for room in replica.machine().rooms() {
+            let head = heads.entry((room.tenant, room.name.to_owned())).or_default();
+            *head = (room.epoch, room.head).max(*head);
+        }
     }
 
     fn observe_replica(
@@ -108,7 +128,12 @@ impl Seen {
                 seen.rooms.insert(key)
             } else {
                 // The new shard begins with all rooms of its source.
-                self.heads.get(&key) < Some(&head) && self.heads.insert(key, head) != Some(head)
+                let mut sources = self.abandoned_heads.iter().filter(|(source, _)| **source < shard);
+                let is_inherited = self.split_shards.contains(&shard)
+                    && sources.any(|(_, heads)| heads.get(&key) >= Some(&head));
+                !is_inherited
+                    && self.heads.get(&key) < Some(&head)
+                    && self.heads.insert(key, head) != Some(head)
             };
             if is_new && room.tenant != SYSTEM {
                 records.push(Record::Room { shard, tenant: room.tenant, room: room.name.into() });
@@ -124,11 +149,14 @@ impl World<'_> {
             self.record_copy(place);
         }
         // The checkers of the cluster compare these records with the newest directory.
+        let history = self.history_at(place);
         if !self.is_current(place) {
+            for (_, replica) in self.processes[place].node.iter().flat_map(|node| node.replicas()) {
+                self.cluster.seen.observe_abandoned(history, replica);
+            }
             return;
         }
 
-        let history = self.history_at(place);
         let (node, mut records) = (NodeId(self.host_of(place) as u16), Vec::new());
         for (_, replica) in self.processes[place].node.iter().flat_map(|node| node.replicas()) {
             self.cluster.seen.observe_replica(self.now, node, history, replica, &mut records);
