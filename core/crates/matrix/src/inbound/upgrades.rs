@@ -3,14 +3,14 @@
 //! Invariant: a replaced room keeps none of the link's events without a mapping, because no erasure would reach one.
 //! After `unlink`, no erasure reaches any event, so an entry's only copy stays.
 
-use crate::failure::{Code, Result, unless_refused};
+use crate::failure::{Code, Failure, Result, unless_refused};
 use crate::links::{Context, Ending, ReplacedRoom, create};
 use crate::matrix::event::Event;
 use crate::matrix::state::RoomState;
-use crate::outbound::{levels, sending};
+use crate::outbound::levels;
 use crate::output::Report;
 use crate::owed::redactions;
-use crate::recovery::events;
+use crate::recovery::{events, returned};
 
 pub(super) async fn follow(cx: &Context, tombstone: &Event) -> Result {
     let Some(room) = tombstone.content()["replacement_room"].as_str() else { return Ok(()) };
@@ -27,7 +27,7 @@ pub(super) async fn follow(cx: &Context, tombstone: &Event) -> Result {
     cx.update(|it| {
         it.matrix_rooms.push(new.clone());
         let until = cx.unix() + cx.timing.hold;
-        it.replaced.push(ReplacedRoom { id: old.clone(), token: it.token.take(), until });
+        it.replaced.push(ReplacedRoom::new(&old, it.token.take(), until));
         (it.sending, it.is_created) = (None, false);
     });
     cx.index.borrow_mut().remove(&old);
@@ -47,38 +47,58 @@ async fn report_hidden_history(cx: &Context, room: &str) -> Result {
     Ok(())
 }
 
-/// Whether an unmapped event stays at `unlink`. It may be valid, because a rebuild maps nothing in a room that the bot
-/// cannot read at that time.
-async fn is_spared(cx: &Context, event: &Event) -> Result<bool> {
-    if cx.record().ending != Some(Ending::Unlinked) {
-        return Ok(false);
-    }
-    match events::is_intact_copy(cx, event).await {
-        Err(failure) if !failure.temporary => Ok(false),
-        result => result,
+/// Maps an event that the rebuild could not read. Returns whether it stays.
+async fn match_late(cx: &Context, event: &Event) -> Result<bool> {
+    let ending = cx.record().ending;
+    let stays = async {
+        returned::adopt(cx, event).await?;
+        // An ending link sends nothing more, so a due entry gets no other copy.
+        Ok(cx.has_seen(&event.id) || (ending.is_some() && events::is_intact_copy(cx, event).await?))
+    };
+
+    match ending {
+        None => stays.await,
+        Some(Ending::Unlinked) => {
+            stays.await.or_else(
+                |failure: Failure| {
+                    if failure.temporary { Err(failure) } else { Ok(!failure.is_room_gone()) }
+                },
+            )
+        }
+        Some(_) => Ok(false),
     }
 }
 
 /// Redacts the events that were on their way to a room when it was replaced.
 pub(crate) async fn redact_strays(cx: &Context) -> Result {
     let (rooms, now) = (cx.record().replaced.clone(), cx.unix());
-    for (at, ReplacedRoom { id, token, .. }) in rooms.iter().enumerate() {
+    for (at, ReplacedRoom { id, token, is_unmatched, .. }) in rooms.iter().enumerate() {
+        if *is_unmatched {
+            redactions::accept_invitation(cx, id).await?;
+        }
+
         let mut from = token.clone();
         while let Some(page) = unless_refused(cx.timeline(id, from, false).await)? {
-            for event in page.events.iter().flatten().filter(|it| cx.names.is_ours(&it.sender)) {
-                if sending::has_mark(cx, event) && !cx.has_seen(&event.id) && !is_spared(cx, event).await? {
+            for event in page.events.iter().flatten().filter(|it| returned::is_returned(cx, it)) {
+                if !(*is_unmatched && match_late(cx, event).await?) {
                     redactions::redact(cx, id, &event.id, &event.sender).await?;
                 }
             }
+
             from = page.end;
             if from.is_none() {
+                if *is_unmatched {
+                    cx.update(|it| it.replaced[at].is_unmatched = false);
+                }
                 break;
             }
             cx.update(|it| it.replaced[at].token.clone_from(&from));
         }
     }
-    if rooms.iter().any(|it| it.until < now) {
-        cx.update(|it| it.replaced.retain(|it| it.until >= now));
+
+    let is_finished = |it: &ReplacedRoom| it.until < now && !it.is_unmatched;
+    if rooms.iter().any(is_finished) {
+        cx.update(|it| it.replaced.retain(|it| !is_finished(it)));
     }
     Ok(())
 }

@@ -89,6 +89,15 @@ pub(crate) struct ReplacedRoom {
     pub(crate) token: Option<String>,
     /// It is read until then, in Unix milliseconds.
     pub(crate) until: u64,
+    /// A rebuild could not read it, so an unmapped event may be valid.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) is_unmatched: bool,
+}
+
+impl ReplacedRoom {
+    pub(crate) fn new(id: &str, token: Option<String>, until: u64) -> Self {
+        Self { id: id.into(), token, until, is_unmatched: false }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -163,13 +163,15 @@ pub(crate) fn note_invitation(shared: &Shared, event: &Event) {
         return;
     }
     for link in shared.links.borrow().values() {
-        if link.record().matrix_rooms.iter().any(|it| it == event.room()) && count(shared, link) > 0 {
+        let is_own = link.record().matrix_rooms.iter().any(|it| it == event.room());
+        let is_unmatched = link.record().replaced.iter().any(|it| it.is_unmatched && it.id == event.room());
+        if is_unmatched || (is_own && count(shared, link) > 0) {
             link.table(shared, READMISSIONS).put(event.room(), &true);
         }
     }
 }
 
-async fn accept_invitation(cx: &Context, room: &str) -> Result {
+pub(crate) async fn accept_invitation(cx: &Context, room: &str) -> Result {
     let invitations = cx.table::<bool>(READMISSIONS);
     if invitations.get(room).is_some() {
         let join = Request::Join { sender: cx.names.bot(), room: room.into(), via: None };

@@ -237,6 +237,14 @@ async fn read_page(cx: &Context, survey: &Survey) -> Result<Timeline> {
             RoomState::read(cx, &room).await?.check(&cx.names.bot(), false)?;
             Err(failure)
         }
+        Err(failure) if failure.is_refusal() && survey.stage == Stage::Matching => {
+            cx.update(|record| {
+                if let Some(replaced) = record.replaced.iter_mut().find(|it| it.id == room) {
+                    replaced.is_unmatched = true;
+                }
+            });
+            Ok(Timeline::default())
+        }
         page => Ok(unless_refused(page)?.unwrap_or_default()),
     }
 }

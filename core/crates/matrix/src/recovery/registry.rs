@@ -69,7 +69,7 @@ impl Listing {
     /// The replaced rooms are read for leftovers until `until`, in Unix milliseconds.
     fn into_record(self, until: u64) -> Record {
         let replaced = self.matrix_rooms.split_last().map_or(&[][..], |it| it.1).iter();
-        let replaced = replaced.map(|id| ReplacedRoom { id: id.clone(), token: None, until }).collect();
+        let replaced = replaced.map(|id| ReplacedRoom::new(id, None, until)).collect();
 
         Record {
             replaced,
@@ -380,7 +380,7 @@ fn catch_up(shared: &Shared, mut record: Record, listing: Option<&Listing>) -> R
 
     for rooms in listing.matrix_rooms.windows(2).skip(record.matrix_rooms.len() - 1) {
         let until = shared.unix() + shared.timing.hold;
-        record.replaced.push(ReplacedRoom { id: rooms[0].clone(), token: record.token.take(), until });
+        record.replaced.push(ReplacedRoom::new(&rooms[0], record.token.take(), until));
         record.matrix_rooms.push(rooms[1].clone());
         record.is_created = false;
     }

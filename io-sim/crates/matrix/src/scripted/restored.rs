@@ -1,7 +1,7 @@
 //! Restores of the homeserver that the link's own position does not show.
 
 use io_sim::application::{Application, Network, OlderStore, number};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::endings::the_room_is_deleted;
 use super::expired::earlier_entries_expire;
@@ -12,6 +12,7 @@ use super::{
 };
 use crate::actions::{ADMIN, CHAT_USERS};
 use crate::homeserver::rooms::{Event, MESSAGE, REDACTION};
+use crate::host::names;
 use crate::ledger::LOBBY;
 
 /// The link has read its replaced rooms and has searched since the last step.
@@ -23,13 +24,13 @@ fn an_erasure_is_committed(script: &mut Script, _: &mut dyn Network) -> bool {
     script.run.backend.logs[LOBBY].values().any(|it| !it["body"]["erased"].is_null())
 }
 
+fn the_room_is_upgraded(script: &mut Script, _: &mut dyn Network) -> bool {
+    script.run.upgrade_open_room();
+    true
+}
+
 #[test]
 fn a_redaction_in_a_replaced_room_crosses_after_a_restore_has_shortened_that_room() {
-    fn the_room_is_upgraded(script: &mut Script, _: &mut dyn Network) -> bool {
-        script.run.upgrade_open_room();
-        true
-    }
-
     fn events_follow_a_backup(script: &mut Script, _: &mut dyn Network) -> bool {
         script.backup = Some(script.run.copy(OlderStore::Homeserver));
 
@@ -188,6 +189,45 @@ fn a_returned_event_of_a_ghost_stays_until_its_erasure_if_it_is_the_only_one() {
         the_first_event_is_visible::<false>,
     ];
     check(|seed, _| begin_without_first(seed, STEPS));
+}
+
+#[test]
+fn an_event_in_a_replaced_room_that_the_rebuild_cannot_read_stays_until_its_erasure() {
+    fn the_bot_is_kicked(script: &mut Script, _: &mut dyn Network) -> bool {
+        let kick = Event::member(&first_event(script).room, ADMIN, &names().bot(), "leave");
+        script.run.homeserver.rooms.store(kick);
+        true
+    }
+
+    fn the_rebuild_has_skipped_that_room(script: &mut Script, _: &mut dyn Network) -> bool {
+        let has_skipped =
+            |it: &Value| it["replaced"][0]["is_unmatched"] == true && it["recovery"]["rebuilt_at"].is_u64();
+        script.run.host.link_records().values().any(has_skipped)
+    }
+
+    fn the_bot_is_invited(script: &mut Script, _: &mut dyn Network) -> bool {
+        let invitation = Event::member(&first_event(script).room, ADMIN, &names().bot(), "invite");
+        script.run.homeserver.rooms.store(invitation);
+        true
+    }
+
+    const STEPS: &[Step] = &[
+        a_chat_user_writes,
+        events_have_crossed::<1>,
+        the_room_is_upgraded,
+        time_passes,
+        a_chat_user_writes,
+        events_have_crossed::<2>,
+        the_bot_is_kicked,
+        the_database_is_lost,
+        the_rebuild_has_skipped_that_room,
+        the_bot_is_invited,
+        time_passes,
+        the_first_event_is_visible::<true>,
+        its_entry_is_erased,
+        the_first_event_is_visible::<false>,
+    ];
+    check(|seed, _| Script::begin(seed, STEPS));
 }
 
 #[test]
