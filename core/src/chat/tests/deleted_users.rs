@@ -129,11 +129,18 @@ fn a_repeat_from_a_wrong_clock_ends_when_it_is_first_stored() {
     assert_eq!(repair(shard, Repair::DeleteUser { deleted: next, adds_erasure: false }), [next.time.get()]);
 }
 
+fn search(shard: &mut Harness, deleted: Deleted) -> Vec<u8> {
+    let query = RepairQuery::Remains { deleted: deleted.as_bytes(), place: &[], salt: [0; 16] }.to_bytes();
+    ask(shard, PeopleQuery::Repair { tenant: TENANT, query: &query })
+}
+
+fn needs_note(shard: &mut Harness, deleted: Deleted) -> bool {
+    AnswerHead::decode(&mut Reader::new(&search(shard, deleted))).unwrap().thread[0] == 1
+}
+
 /// The commands that remove what is left of a deleted user.
 fn remains(shard: &mut Harness, deleted: Deleted) -> Vec<Vec<u8>> {
-    let query = RepairQuery::Remains { deleted: deleted.as_bytes(), place: &[], salt: [0; 16] }.to_bytes();
-    let answer = ask(shard, PeopleQuery::Repair { tenant: TENANT, query: &query });
-
+    let answer = search(shard, deleted);
     let mut items = Reader::new(&answer);
     AnswerHead::decode(&mut items).unwrap();
     RemainsPage::decode(items).unwrap().commands.into_iter().map(Vec::from).collect()
@@ -149,6 +156,41 @@ fn a_repeat_spares_the_next_user_on_a_shard_that_has_its_note_from_a_wrong_clock
     let later = deleted_at(shard.at().time + 600 * SECOND);
     assert_eq!(remains(shard, Deleted { id: id.into(), ..later }).len(), 0);
     assert_eq!(remains(shard, later).len(), 1, "another deletion reaches the vault");
+}
+
+#[test]
+fn a_second_search_for_a_deletion_from_a_wrong_clock_spares_the_next_user() {
+    let shard = &mut Harness::of_release(RELEASE);
+    block_eve(shard);
+    let ordinary = deleted_at(shard.at().time + SECOND);
+    let ahead = deleted_at(shard.at().time + 3_600 * SECOND);
+    assert_eq!([ordinary, ahead].map(|it| needs_note(shard, it)), [false, true]);
+
+    let note = Repair::NoteDeletion(ahead).command(Subject { user: "", ..USER });
+    assert_eq!(shard.run_from_disk(&note).error, None);
+    assert_eq!(items_for(shard, ahead.id.get(), ahead.id.get()), 1, "a running deletion still has work here");
+    create_vault(shard, Settings::default());
+
+    assert!(!needs_note(shard, ahead));
+    assert_eq!(remains(shard, ahead).len(), 0);
+    assert_eq!(
+        remains(shard, deleted_at(ahead.id.get() + SECOND)).len(),
+        1,
+        "a later deletion reaches the vault"
+    );
+    assert_eq!(self::note(shard, 20), [20], "only the deletion's own notes are listed");
+}
+
+#[test]
+fn a_noted_search_covers_a_repeat_whose_time_a_further_fork_has_changed() {
+    let shard = &mut Harness::of_release(RELEASE);
+    let id = shard.at().time + 3_600 * SECOND;
+    let repeat = |lead: u64| Deleted { id: id.into(), ..deleted_at(id - lead * SECOND) };
+    let note = Repair::NoteDeletion(repeat(1_800)).command(Subject { user: "", ..USER });
+    assert_eq!(shard.run_from_disk(&note).error, None);
+    create_vault(shard, Settings::default());
+
+    assert_eq!(remains(shard, repeat(900)).len(), 0);
 }
 
 #[test]

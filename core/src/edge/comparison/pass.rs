@@ -155,7 +155,7 @@ impl Pass {
                 let next = if head.more { Some(rows.last().ok_or(Malformed)?.next_key()) } else { None };
                 self.on_rows(shard, from, listing, rows, next);
             }
-            Task::Remains { shard, deleted, .. } => self.on_remains(shard, deleted, head.more, items)?,
+            Task::Remains { shard, deleted, .. } => self.on_remains(shard, deleted, head, items)?,
             Task::SetBlock { shard, row, .. } if head.more => {
                 self.tasks.push(Task::SetBlock { shard, row, slot: head.thread[0] as u32 });
             }
@@ -173,12 +173,20 @@ impl Pass {
         &mut self,
         shard: ShardId,
         deleted: Vec<Deleted>,
-        more: bool,
+        head: &AnswerHead,
         items: Reader<'_>,
     ) -> Result<(), Malformed> {
         let page = RemainsPage::decode(items)?;
-        if more {
+        if head.more {
             self.tasks.push(Task::Remains { shard, deleted, place: page.next_place.into() });
+        } else {
+            // These come after the last removals.
+            for (index, deleted) in (0..u64::BITS).zip(deleted) {
+                if head.thread[0] & (1 << index) != 0 {
+                    let command = self.command("", Repair::NoteDeletion(deleted));
+                    self.tasks.push(Task::Commit { shard, command });
+                }
+            }
         }
 
         for command in page.commands.into_iter().rev() {
@@ -301,6 +309,8 @@ impl Pass {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::codec::Put as _;
+    use crate::wire::people::DeletionMode;
 
     const HOME: ShardId = ShardId(1);
     const COPY: ShardId = ShardId(2);
@@ -357,6 +367,29 @@ mod tests {
         pass.on_rows(shard, from, listing, vec![UserRow::default()], None);
         let lists_blocks = |task: &&Task| matches!(task, Task::List { listing: Listing::BlocksOf(_), .. });
         assert_eq!(pass.tasks.iter().filter(lists_blocks).count(), 2);
+    }
+
+    #[test]
+    fn a_search_is_noted_after_its_last_removal_if_the_shard_asks_for_that() {
+        let users = [1, 2].map(|byte| Deleted::whole([byte; 16], 9, DeletionMode::default()));
+        let commands = |more| {
+            let mut pass = Pass::new(TenantId(1), vec![HOME, COPY]);
+            let removal = pass.command("ann", Repair::Revoke { before_ms: 1 });
+            let mut items = Vec::new();
+            items.put_long(&removal).and(items.put_long(&[])).unwrap();
+
+            let head = AnswerHead { more, thread: [0b10, 0], ..AnswerHead::bare(None) };
+            pass.on_remains(COPY, users.into(), &head, Reader::new(&items)).unwrap();
+            let note = pass.command("", Repair::NoteDeletion(users[1]));
+            let name = |task: &Task| match task {
+                Task::Commit { command, .. } if *command == removal => "removal",
+                Task::Commit { command, .. } if *command == note => "note",
+                _ => "other",
+            };
+            Vec::from_iter(pass.tasks.iter().rev().map(name))
+        };
+        assert_eq!(commands(true), ["removal", "other"]);
+        assert_eq!(commands(false), ["removal", "note"]);
     }
 
     #[test]

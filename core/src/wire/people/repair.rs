@@ -41,7 +41,7 @@ pub enum Repair<'a> {
         deleted: Deleted,
         adds_erasure: bool,
     },
-    /// Records on another shard that a deletion has passed it.
+    /// Records on another shard that a deletion has passed it. Without a name, it records that a comparison has.
     NoteDeletion(Deleted),
     /// Revokes the tokens that were issued before a time.
     Revoke {
@@ -77,16 +77,22 @@ impl Deleted {
         Self { person, time: id.into(), mode, id: id.into() }
     }
 
+    pub(crate) fn is_far_ahead_of(&self, time: u64) -> bool {
+        self.time.get().saturating_sub(time) > SKEW_MAX
+    }
+
     /// Ends it at a shard's time if it is far ahead of that. A time from a wrong clock would reach the name's next user.
     pub(crate) fn seen_at(self, time: u64) -> Self {
-        let is_far_ahead = self.time.get().saturating_sub(time) > SKEW_MAX;
-        if is_far_ahead { Self { time: time.into(), ..self } } else { self }
+        if self.is_far_ahead_of(time) { Self { time: time.into(), ..self } } else { self }
     }
 
     /// Whether a repeat of `other` may reach no further. A deletion that ends long before its id is never extended.
     pub(crate) fn settles(&self, other: &Self) -> bool {
-        let ends_early = self.id.get().saturating_sub(self.time.get()) > SKEW_MAX;
-        self.time >= other.time || (self.id == other.id && ends_early)
+        self.time >= other.time || (self.id == other.id && self.ends_early())
+    }
+
+    pub(crate) fn ends_early(&self) -> bool {
+        self.id.get().saturating_sub(self.time.get()) > SKEW_MAX
     }
 }
 
@@ -316,7 +322,7 @@ pub(crate) enum RepairQuery<'a> {
     /// The head's first thread field is the time before which the user's tokens are revoked.
     Revocation { user: &'a str },
     /// The commands that remove the memberships and entries of some [`Deleted`] users, and last the next place. Each item has
-    /// its length. An empty place is the start.
+    /// its length. An empty place is the start. The head's first thread field has a bit for each user who needs a note.
     Remains { deleted: &'a [u8], place: &'a [u8], salt: [u8; 16] },
     /// The ids of a message's files. The head's first thread field is the sequence of the entry with its current body.
     /// The second is 1 if the room is encrypted.

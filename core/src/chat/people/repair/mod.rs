@@ -96,6 +96,10 @@ impl Chat {
                 check_person(subject, &deleted.person)?;
                 self.repeat_deletion(turn, subject, deleted, adds_erasure, feed)?;
             }
+            Repair::NoteDeletion(deleted) if subject.user.is_empty() => {
+                check_person(subject, &deleted.person)?;
+                self.note_search(deleted);
+            }
             Repair::NoteDeletion(deleted) => {
                 check_person(subject, &deleted.person).and(turn.check_user(subject.user))?;
                 self.note_deletion(subject, deleted);

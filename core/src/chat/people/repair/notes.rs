@@ -16,6 +16,9 @@ use crate::wire::people::repair::Deleted;
 use crate::wire::people::{Deletion, PersonId, REPORTS, person_id};
 use crate::wire::rooms::Subject;
 
+/// Stands for the user's name in the key of a comparison's note. It is no valid name.
+pub(super) const UNKNOWN_NAME: &str = "\0";
+
 /// A note, or the first shard's own record.
 pub(super) struct NotedDeletion {
     pub(super) deletion: Deletion,
@@ -90,8 +93,19 @@ impl Chat {
         if noted.is_some_and(|it| it.begun() > deleted.time.get()) {
             return;
         }
+        self.put_note(&note_key(subject), deleted);
+    }
 
+    /// Such a note stops only later comparisons. It does not show that the deletion itself has done its work here.
+    pub(super) fn note_search(&mut self, deleted: Deleted) {
+        // A further fork can give such a repeat another time, but not another id.
+        let time = if deleted.ends_early() { deleted.id } else { deleted.time };
+        let key = id_key(Tag::Deletion, &deleted.person, UNKNOWN_NAME.as_bytes());
+        self.put_note(&key, Deleted { time, ..deleted });
+    }
+
+    fn put_note(&mut self, key: &[u8], deleted: Deleted) {
         let deletion = Deletion { step: 1.into(), ..finished(deleted) };
-        self.put_result(&note_key(subject), &concat(&[deletion.as_bytes(), &self.timestamp.to_le_bytes()]));
+        self.put_result(key, &concat(&[deletion.as_bytes(), &self.timestamp.to_le_bytes()]));
     }
 }

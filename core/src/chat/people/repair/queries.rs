@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
-use super::notes::NotedDeletion;
+use super::notes::{NotedDeletion, UNKNOWN_NAME};
 use super::remains;
 use crate::chat::Chat;
 use crate::chat::answer::{Page, begin, refuse};
@@ -182,6 +182,7 @@ impl Chat {
                     let block = BlockRow::unpack(value);
                     UserRow { time: block.stamp, flag: block.is_on, ..row }
                 }
+                UserTable::Deletions if row.name == UNKNOWN_NAME => return true,
                 UserTable::Deletions => {
                     let Some(noted) = NotedDeletion::read(value) else { return true };
                     let deletion = noted.deletion;

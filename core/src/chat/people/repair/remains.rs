@@ -63,12 +63,19 @@ pub(super) fn answer(
     place: &[u8],
     salt: [u8; 16],
     blocks: &mut dyn Blocks,
-    page: Page<'_>,
+    mut page: Page<'_>,
 ) -> Result<(), Unanswered> {
     let source = &mut Source::new(blocks);
     let given = <[Deleted]>::ref_from_bytes(deleted).unwrap_or_default().iter().take(DELETED_MAX as usize);
-    let deleted = Vec::from_iter(given.filter(|it| !has_passed(chat, source, it)).copied());
+    let mut deleted = Vec::new();
+    let mut needs_note = 0;
+    for (index, deletion) in given.enumerate().filter(|(_, it)| !has_passed(chat, source, it)) {
+        deleted.push(*deletion);
+        // Its time would not keep a later search away from the name's next user.
+        needs_note |= u64::from(deletion.is_far_ahead_of(chat.timestamp)) << index;
+    }
     source.check()?;
+    page.set_numbers([needs_note, 0]);
 
     let (at, name) = RemainsPlace::read_from_prefix(place).unwrap_or_default();
     let last_member = core::str::from_utf8(name).unwrap_or_default().into();
@@ -83,12 +90,14 @@ pub(super) fn answer(
     Ok(())
 }
 
-/// Whether this shard's history has the deletion itself, so that nothing can be left of the user.
+/// Whether this shard's history has the deletion itself, or a noted search for it, so that nothing can be left of the user.
 fn has_passed(chat: &Chat, source: &mut Source<'_>, deleted: &Deleted) -> bool {
     let mut has_passed = false;
     source.scan(&chat.forest, &id_key(Tag::Deletion, &deleted.person, &[]), &[], &mut |_, value| {
         let Some(own) = NotedDeletion::read(value) else { return true };
-        let is_same_or_later = own.deletion.id == deleted.id || own.begun() >= deleted.time.get();
+        // A comparison's note may have the time of a repeat as its id.
+        let is_same = own.deletion.id == deleted.id || own.deletion.id == deleted.time;
+        let is_same_or_later = is_same || own.begun() >= deleted.time.get();
         has_passed = !own.is_repeat() && is_same_or_later && own.deletion.mode.covers(deleted.mode);
         !has_passed
     });
