@@ -135,6 +135,26 @@ fn h51_every_member_on_an_edge_is_pushed_what_the_feed_skipped() {
 }
 
 #[test]
+fn h51_a_room_that_is_created_again_in_skipped_ops_is_pushed_although_its_state_is_the_same() {
+    let harness = &mut harness();
+    let (mut ada, mut bob) = team(harness);
+    let popup = json!({"room": "popup", "members": ["bob"]});
+    ada.ok(harness, "room_create", popup.clone());
+    harness.pass(200);
+    assert_eq!(bob.pushes(harness, "room_changed").last().map(|push| &push["head"]), Some(&json!("1")));
+
+    harness.cluster.lost.push(Command::Committed);
+    ada.ok(harness, "room_delete", json!({"room": "popup"}));
+    ada.ok(harness, "room_create", popup);
+    ada.send_many(harness, "team", "hi", 60);
+    harness.cluster.lost.clear();
+    harness.pass(2_000);
+
+    let pushes = bob.pushes(harness, "room_changed");
+    assert_eq!(pushes.iter().filter(|push| push["head"] == "1").count(), 1, "{pushes:?}");
+}
+
+#[test]
 fn a_message_in_a_room_whose_history_has_expired_is_pushed_as_unread() {
     let harness = &mut super::harness_with(Limits { room_age_s: 1, ..Limits::tiny() });
     let (mut ada, mut bob) = team(harness);

@@ -108,6 +108,11 @@ impl Page<'_> {
         self.answer.patch(self.start + EPOCH_AT, &number.to_le_bytes());
     }
 
+    /// The same for the number after the epoch.
+    pub(super) fn set_first(&mut self, number: u64) {
+        self.answer.patch(self.start + EPOCH_AT + size_of::<u64>(), &number.to_le_bytes());
+    }
+
     /// Like [`Self::finish`], for a page that may continue in both directions.
     pub(super) fn finish_both(self, newer: bool, older: bool) {
         if let Some(counts) = self.marker_counts.filter(|counts| counts.has_unread_entry) {

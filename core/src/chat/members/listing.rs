@@ -83,6 +83,8 @@ pub(crate) fn memberships(
             })
     });
 
+    let listed = rooms.iter().take(page.count as usize);
+    page.set_first(listed.map(|(_, id, _)| chat.room_row(*id).epoch).max().unwrap_or(0));
     page.set_numbers([next.map_or(0, |(cursor, ..)| (*cursor).into()), chat.counts(source, person).version]);
     page.finish_both(next.is_some(), is_personal);
 }

@@ -72,6 +72,8 @@ struct Inbox {
     is_known: bool,
     /// The op from which `rooms` is complete.
     complete_from: Option<u64>,
+    /// The feed has skipped ops after this one since the last complete load.
+    skipped_after: Option<u64>,
     /// The rooms that a client has listed while `rooms` had no such membership, each with the op of the listing.
     /// If the membership ends before it is loaded, nothing else shows that the client needs a push.
     only_listed: BTreeMap<Name, u64>,
@@ -256,6 +258,12 @@ impl Inboxes {
             }
         }
         tenant.owe_ended_listings(&user.name, &mut self.owed);
+    }
+
+    pub(crate) fn note_jump(&mut self, from: u64) {
+        for inbox in self.tenants.iter_mut().flat_map(|(_, tenant)| tenant.users.values_mut()) {
+            inbox.skipped_after.get_or_insert(from);
+        }
     }
 
     pub(crate) fn reload(&mut self) {
@@ -502,7 +510,7 @@ impl Inboxes {
         let (id, user, from) = subject(query);
         let Inboxes { tenants, to_load, owed, has_changed_rooms, .. } = self;
         let Some(tenant) = tenants.get_mut(&id) else { return };
-        let Some(is_known) = tenant.users.get(user).map(|inbox| inbox.is_known) else { return };
+        let Some(&Inbox { is_known, skipped_after, .. }) = tenant.users.get(user) else { return };
         let Some(mut answer @ Answer { head, commit: op, .. }) = answer else {
             to_load.entry((id, user.into())).or_insert(from);
             return;
@@ -513,6 +521,9 @@ impl Inboxes {
             upstream.support.note_personal_data();
         }
 
+        // A state has no epoch, so a new room can look like the deleted one of its name.
+        let has_unseen_room = skipped_after.is_some_and(|op| head.first > op);
+
         tenant.put_blocks(user, head.thread[1], owed);
         while let Some((room, state, personal)) = next_room(&mut answer) {
             let (before, was_pushed) = (tenant.counts(room), tenant.state(user, room).is_some());
@@ -521,9 +532,8 @@ impl Inboxes {
             if let Some(own) = tenant.own_until(user, room, op) {
                 own.personal = (personal != Personal::default()).then(|| personal.into());
             }
-            if shown != tenant.shown(user, room)
-                && (is_known || was_pushed || tenant.listed_unread(user, room) > Some(0))
-            {
+            let is_news = shown != tenant.shown(user, room) || (has_unseen_room && shown.is_some());
+            if is_news && (is_known || was_pushed || tenant.listed_unread(user, room) > Some(0)) {
                 tenant.owe(user, &room.into(), owed);
             }
             // The counts are news to the room's other members too, and their own pages will show no change.
@@ -538,6 +548,7 @@ impl Inboxes {
         }
         let inbox = tenant.users.get_mut(user).expect("found");
         (inbox.is_known, inbox.complete_from) = (true, Some(op));
+        inbox.skipped_after = None;
         // What no page has confirmed ended in ops that the feed skipped.
         let ended = inbox.rooms.iter().filter(|(_, own)| own.op < upstream.feed.jumped_to());
         for room in ended.map(|(room, _)| room.clone()).collect::<Vec<Name>>() {

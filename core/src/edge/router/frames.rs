@@ -59,6 +59,7 @@ impl Edge {
             Received::Jump(from) => {
                 self.sender(shard).rescan();
                 self.fanout(shard).reload_rosters(from);
+                self.shards.get_mut(shard).inboxes.note_jump(from);
                 self.shards.get_mut(shard).upstream.reload_revocations(&self.env);
                 self.fanout(shard).catch_up_all();
             }

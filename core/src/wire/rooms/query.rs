@@ -66,6 +66,7 @@ pub enum RoomQuery<'a> {
     /// The name and [`Membership`] of each room in which the user has a role or is muted, from cursor `from`.
     /// The head's thread fields are the next cursor and the version of the user's blocks. For an asker who wants
     /// annotations, it may have `older`, and each item then ends with the user's own settings and mentions.
+    /// Its `first` is the epoch of the page's newest room, or zero from version 0.1.2.
     Memberships { tenant: TenantId, from: u32 },
     /// A `Revoked` event for each revocation, from cursor `from`. The head's thread fields are the next cursor and
     /// the shard's number of members. Its epoch is the release in force, or zero from a binary of release 2.
