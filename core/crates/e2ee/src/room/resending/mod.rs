@@ -41,6 +41,8 @@ struct Excerpt {
     entries: Vec<Value>,
     /// The entries whose erasure the cursor has passed since the job began.
     erased: Spans,
+    /// The entries before this one have expired since. Unlike an erasure, that leaves their edits.
+    first: u64,
 }
 
 impl Excerpt {
@@ -48,12 +50,12 @@ impl Excerpt {
         self.span.from + self.entries.len() as u64
     }
 
-    /// The entry of a text, unless it is erased.
+    /// The entry of a text, unless it is erased or has expired.
     fn entry(&self, seq: u64) -> Option<&Value> {
         let entry = self.entries.get(usize::try_from(seq.checked_sub(self.span.from)?).ok()?)?;
         let message = super::entries::message_of(entry)?;
-        (entry["erased"] != true && !self.erased.contains(seq) && !self.erased.contains(message))
-            .then_some(entry)
+        let is_erased = entry["erased"] == true || self.erased.contains(seq) || self.erased.contains(message);
+        (!is_erased && seq >= self.first).then_some(entry)
     }
 }
 
@@ -81,7 +83,8 @@ struct Job {
 
 impl Job {
     fn new(task: Task, span: Span) -> Self {
-        Self { task, excerpt: Excerpt { span, entries: Vec::new(), erased: Spans::default() }, read: None }
+        let excerpt = Excerpt { span, entries: Vec::new(), erased: Spans::default(), first: 0 };
+        Self { task, excerpt, read: None }
     }
 }
 
@@ -122,7 +125,7 @@ impl Resending {
         self.asking.forget(&expired);
         self.supplying.forget(&expired);
         if let Some(job) = &mut self.job {
-            job.excerpt.erased.add_all(&expired);
+            job.excerpt.first = job.excerpt.first.max(first);
         }
     }
 
@@ -303,4 +306,21 @@ fn is_outdated(error: &Failure) -> bool {
 fn text_of<'a>(texts: &'a [Text], entry: &Value) -> Option<&'a Text> {
     let seq = entry.number("seq");
     texts.iter().find(|it| it.seq == seq && it.time == entry.text("time"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edit_is_lost_with_its_erased_message_but_outlasts_an_expired_one() {
+        let mut excerpt = Job::new(Task::Survey, Span { from: 1, to: 2 }).excerpt;
+        excerpt.entries = vec![json!({"seq": "1", "kind": 1}), json!({"seq": "2", "kind": 3, "parent": "1"})];
+
+        excerpt.first = 2;
+        assert_eq!([1, 2].map(|seq| excerpt.entry(seq).is_some()), [false, true]);
+
+        excerpt.erased.add(1);
+        assert!(excerpt.entry(2).is_none());
+    }
 }
