@@ -354,6 +354,10 @@ impl Cursor {
         self.is_checked = false;
         match (error.kind(), error.seq) {
             (Some(PositionGone), Some(first)) if self.position.is_some() => self.skip_to = first,
+            // The edge has judged it as a position of the restored cluster, but it may be from the replaced one.
+            (Some(PositionRetracted), _) if self.accepted_in.is_none() && cx.cluster.is_restored() => {
+                self.on_restored();
+            }
             (Some(PositionRetracted), Some(from @ 1..)) if self.position.is_some_and(|at| from <= at.seq) => {
                 (self.position, self.skip_to) = (Some(Position { epoch, seq: from - 1, chain: None }), 0);
                 self.report(cx, Update::Discontinuity(Discontinuity::Retracted { from }));
@@ -363,8 +367,8 @@ impl Cursor {
                 self.doubted_epoch = epoch;
                 self.forget_position();
             }
-            // The room was replaced after its retention was reported, and before any epoch was known.
-            (Some(PositionAhead), _) if self.skip_to > 0 => self.skip_to = 0,
+            // The room was replaced, or a fork has lost its retention, after the edge reported that.
+            (Some(PositionAhead | PositionRetracted), _) if self.skip_to > 0 => self.skip_to = 0,
             (Some(RoomDeleted | RoomUnknown | EpochMismatch), _) if epoch.is_some() => {
                 return Err(self.on_deleted(cx));
             }

@@ -50,6 +50,10 @@ impl ClusterIds {
         self.is_recovered || self.predecessor.is_some()
     }
 
+    pub(super) fn is_restored(&self) -> bool {
+        self.predecessor.is_some()
+    }
+
     /// The id of the replaced cluster, if the application's position in this room may be from there.
     pub(super) fn predecessor_in(&self, room: &str) -> Option<&String> {
         self.predecessor.as_ref().filter(|it| !it.followed.contains(room)).map(|it| &it.id)

@@ -148,6 +148,25 @@ fn h53_a_position_that_is_passed_in_after_a_restore_is_checked() {
 }
 
 #[test]
+fn h53_a_position_that_is_passed_in_after_a_restore_and_a_recovery_is_not_just_moved_back() {
+    let mut client = Harness::connected(Config::default());
+    client.close_with(Cause::CloseCode(3000));
+    let connect = client.open();
+    client.refuse(&connect, ErrorCode::ClusterReplaced, json!({"cluster": "c2"}));
+    let connect = client.open();
+    client.welcome(&connect, json!({"cluster": "c2", "recoveries": 1}));
+
+    let stored = Position { epoch: Some(3), seq: 5, chain: Some([0; 32]) };
+    client.session.subscribe("a", Start::After(stored).into()).unwrap();
+    let subscribe = client.command("subscribe");
+    client.refuse(&subscribe, ErrorCode::PositionRetracted, json!({"seq": "5"}));
+
+    let subscribe = client.retried("subscribe");
+    client.grant(&subscribe, 3, 9);
+    assert_eq!(client.updates(), ["Restored", "from 9"]);
+}
+
+#[test]
 fn h53_a_recovery_keeps_the_position_for_the_edge_to_check_also_past_an_outdated_edge() {
     let (mut client, _) = following(SubscribeOptions::default());
     client.close_with(Cause::CloseCode(3000));
@@ -170,6 +189,22 @@ fn h53_a_recovery_keeps_the_position_for_the_edge_to_check_also_past_an_outdated
     let subscribe = client.retried("subscribe");
     client.grant(&subscribe, 3, 9);
     assert_eq!(client.updates(), ["Retracted { from: 4 }", "Restored", "from 9"]);
+}
+
+#[test]
+fn h53_a_subscription_returns_to_its_position_if_a_fork_loses_the_retention_past_it() {
+    let (mut client, _) = following(SubscribeOptions::default());
+    client.reconnect();
+    let subscribe = client.command("subscribe");
+    client.refuse(&subscribe, ErrorCode::PositionGone, json!({"seq": "8"}));
+    let subscribe = client.retried("subscribe");
+    assert_eq!(subscribe["since"]["seq"], "7");
+
+    client.refuse(&subscribe, ErrorCode::PositionRetracted, json!({"seq": "6"}));
+    let subscribe = client.retried("subscribe");
+    assert_eq!(subscribe["since"]["seq"], "5");
+    client.grant(&subscribe, 3, 6);
+    assert_eq!(client.updates(), ["from 6"]);
 }
 
 #[test]
