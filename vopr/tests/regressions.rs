@@ -160,6 +160,8 @@ const CLUSTER_SEEDS: &[(u64, &str)] = &[
     (180_053_025_215, "a shard that was restarted empty serves under release 2"),
     (180_054_007_795, "a message with a key is acknowledged before a fork, and read after it"),
     (180_054_016_460, "the lost region completes a split after a promotion has forked its source"),
+    (180_055_001_360, "a room is deleted on the lost side, whose log then wraps"),
+    (180_055_004_020, "a fork loses the retention that has just passed a subscription"),
 ];
 
 #[test]

@@ -1,7 +1,7 @@
 //! The witnesses of forks that the nodes keep, and the nodes' answers to a command that reads and settles them.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -186,11 +186,16 @@ impl World<'_> {
 
         let mut readable = Vec::from_iter(region.stored.iter().chain(abandoned));
         let mut notes = Vec::new();
+        let mut doubted = BTreeSet::new();
         let Ok(()) = evidence.read_files(&directory, |file, fork| {
             let at = readable.iter().position(|it| it.name == file.name).expect("its node has listed it");
             let findings = readable[at].search(fork);
             if findings.is_err() {
                 readable.remove(at);
+            }
+
+            if findings.iter().flatten().any(LostChange::doubts_room_deletions) {
+                doubted.insert(file.shard);
             }
 
             let count = findings.as_ref().map(Vec::len);
@@ -206,6 +211,9 @@ impl World<'_> {
         let mut heads = BTreeMap::new();
         for OldLog { shard, fork, head, .. } in longest {
             self.note_witness(shard, fork.op, head);
+            if doubted.contains(&shard) {
+                self.report_unlisted_deletions(shard, fork.op, head);
+            }
             heads.entry(shard).or_insert(head);
         }
         Gathered { evidence, heads }

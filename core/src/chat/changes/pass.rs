@@ -8,12 +8,11 @@
 use alloc::vec::Vec;
 
 use zerocopy::IntoBytes as _;
-use zerocopy::little_endian::U64;
 
 use crate::chat::answer::{Page, begin, refuse};
 use crate::chat::history::budget::{BLOCKS_MAX, BlockBudget, or_partial};
 use crate::chat::ids::RoomId;
-use crate::chat::tables::{self, ChangeRow, DeletionRow, GROUP, HorizonRow, Row as _, number, records};
+use crate::chat::tables::{self, ChangeRow, DeletionRow, GROUP, Row as _, number, records};
 use crate::chat::{Chat, NEVER_FULL, history};
 use crate::errors::ErrorCode;
 use crate::machine::{PutAnswer, Unanswered};
@@ -192,9 +191,7 @@ impl Pass<'_, '_> {
 
     /// Whether a room whose row has no times may have changed since the last pass.
     fn is_before_tracking(&self) -> bool {
-        let forest = &self.chat.forest;
-        let began: U64 = zerocopy::transmute!(*HorizonRow::at(forest, forest.slots(HorizonRow::TABLE) - 1));
-        self.at.since.time < began
+        self.at.since.time < tables::tracked_since(&self.chat.forest)
     }
 
     /// Whether a room has nothing for this pass. It reads no name, so that passes leave idle rooms on disk.

@@ -14,7 +14,7 @@ use self::kinds::{Loss, Topic, loss_of};
 pub use self::released::{LostSink, Remedy, RemedyKind};
 use super::Chat;
 use super::rows::global::ended_key;
-use super::tables::{DeletionRow, RevocationRow, Row as _};
+use super::tables::{DeletionRow, RevocationRow, Row as _, tracked_since};
 use crate::machine::Unanswered;
 use crate::order::Collect as _;
 use crate::shard::lineage::ForkPoint;
@@ -155,6 +155,13 @@ impl LostChange {
         Self { number, ..Self::of(LostKind::Retention, Subject { tenant, room, user: "" }) }
     }
 
+    /// Whether it reports that the file may not show all deletions of rooms.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn doubts_room_deletions(&self) -> bool {
+        self.kind == LostKind::Other && self.user == UNLISTED_DELETIONS
+    }
+
     pub(crate) fn policy(&self) -> Policy {
         Policy { messages: (self.number >> 32) as u32, age_s: self.number as u32 }
     }
@@ -164,11 +171,15 @@ impl LostChange {
     }
 }
 
+const UNLISTED_DELETIONS: &str = "older ops, whose deletions of rooms may be missing from this plan";
+
 /// What a file's log still has of the ops after a fork.
 #[derive(Debug, Default)]
 pub(crate) struct LostLog {
     /// The timestamp of the fork's op, if the log reaches back to it. Otherwise any kind of command may be lost.
     pub(crate) fork_time: Option<u64>,
+    /// The ops after the fork that the log no longer has.
+    pub(crate) unread: u64,
     /// The timestamp of the oldest op with commands.
     oldest_time: Option<u64>,
     /// The encoded commands that may have to be repeated.
@@ -367,6 +378,13 @@ impl Search<'_> {
         }
 
         // A shard lists its deletions only once something has needed the change stream.
+        let is_listed = chat.changes.are_tracked() && tracked_since(&chat.forest) <= self.since;
+        if self.log.unread > 0 && !is_listed {
+            let subject = Subject { tenant: SYSTEM, room: "", user: UNLISTED_DELETIONS };
+            self.sink
+                .change(LostChange { number: self.log.unread, ..LostChange::of(LostKind::Other, subject) });
+        }
+
         for action in self.log.actions() {
             let subject = Subject { user: "", ..action.subject() };
             let id = chat.rooms.find(&chat.forest, subject.tenant, subject.room);

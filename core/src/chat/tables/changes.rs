@@ -63,6 +63,11 @@ pub(crate) fn deletion_horizon(forest: &Forest, tenant: TenantId) -> u64 {
     HorizonRow::at(forest, tenant.0 % HORIZONS).0.get()
 }
 
+/// When the tables were added.
+pub(crate) fn tracked_since(forest: &Forest) -> u64 {
+    HorizonRow::at(forest, HORIZONS).0.get()
+}
+
 pub(crate) struct Changes {
     /// The latest time in any of the rows.
     pub(crate) latest: u64,

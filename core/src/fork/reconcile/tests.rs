@@ -680,3 +680,18 @@ fn a_device_that_the_old_file_never_had_stays_although_the_log_has_wrapped() {
     steps.retain(|step| step.what.starts_with("remove_device"));
     assert!(matches!(only_verdict(steps), Verdict::LeftOut(_)));
 }
+
+#[test]
+fn a_file_that_lists_no_deletions_reports_that_once_its_log_has_wrapped() {
+    let mut old = Shard::new(4);
+    let fork = old.fork();
+
+    let mut is_doubted = |unread| {
+        let mut log = LostLog::default();
+        log.unread = unread;
+        let mut witness = Witness { shard: FIRST_SHARD, fork, changes: Vec::new() };
+        old.chat.search_lost(fork, &log, &mut old.disk, &mut witness).unwrap();
+        witness.changes.iter().any(LostChange::doubts_room_deletions)
+    };
+    assert_eq!([0, 1].map(&mut is_doubted), [false, true]);
+}

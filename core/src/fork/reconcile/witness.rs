@@ -42,6 +42,7 @@ pub fn read_lost(
         }
         true
     });
+    log.unread = unread;
     if unread > 0 {
         log.count(SYSTEM, "older ops, whose messages, profiles and the like are not counted", unread);
     }

@@ -302,8 +302,21 @@ impl World<'_> {
         self.api().workloads[0].restrict();
     }
 
+    fn has_wrapped(&self, fork_op: u64, head: u64) -> bool {
+        head >= fork_op + u64::from(self.drawn.shape.wal_slots)
+    }
+
+    /// The plan has told the operator that it may lack deletions of rooms. A shard with mirrors must list those.
+    pub(crate) fn report_unlisted_deletions(&mut self, shard: ShardId, fork_op: u64, head: u64) {
+        if self.cluster.setup.standby_nodes == 0 && self.has_wrapped(fork_op, head) {
+            for workload in self.users.api.iter_mut().flat_map(|api| &mut api.workloads) {
+                workload.note_unlisted_deletions(shard.0.into());
+            }
+        }
+    }
+
     pub(crate) fn report_witness(&mut self, shard: ShardId, fork_op: u64, head: u64) {
-        let has_wrapped = head >= fork_op + u64::from(self.drawn.shape.wal_slots);
+        let has_wrapped = self.has_wrapped(fork_op, head);
         for workload in self.users.api.iter_mut().flat_map(|api| &mut api.workloads) {
             workload.note_witness(shard.0.into(), fork_op, head);
             if has_wrapped {

@@ -62,6 +62,8 @@ struct Witness {
     head: u64,
     /// The tenant's state in the new history, before the operator made any plan from the file.
     before_plan: State,
+    /// The plan has reported that deletions of rooms may be missing.
+    lacks_deletions: bool,
 }
 
 impl Loss {
@@ -140,7 +142,18 @@ impl Auditor {
     pub(crate) fn note_witness(&mut self, shard: u64, fork_op: u64, head: u64) {
         let last = self.losses.iter_mut().rfind(|it| it.fork.shard == shard);
         if let Some(loss) = last.filter(|it| it.fork.certain_op == fork_op && !it.is_audited) {
-            loss.witness = Some(Witness { head, before_plan: self.shards.latest().clone() });
+            let before_plan = self.shards.latest().clone();
+            loss.witness = Some(Witness { head, before_plan, lacks_deletions: false });
         }
+    }
+
+    /// Stops requiring the lost deletions of rooms. Returns whether there are any.
+    pub(crate) fn doubt_room_deletions(&mut self, shard: u64) -> bool {
+        let Some(loss) = self.losses.iter_mut().rfind(|it| it.fork.shard == shard) else { return false };
+        let Some(witness) = &mut loss.witness else { return false };
+        witness.lacks_deletions = true;
+
+        let is_deleted = |name: &String| !loss.last().rooms.contains_key(name);
+        loss.kept().rooms.keys().any(is_deleted)
     }
 }

@@ -151,6 +151,7 @@ impl Loss {
                 // The file may no longer have the lost entries.
                 Some(room) if room.removed.1 > kept.head() => Ok(()),
                 Some(room) => check_room(kept, room, now, lost.time),
+                None if self.witness.as_ref().is_some_and(|it| it.lacks_deletions) => Ok(()),
                 None => check_deletion(kept, now),
             };
             verdict.map_err(|it| it.within(format_args!("in {name}, after {:?}", self.fork)))?;

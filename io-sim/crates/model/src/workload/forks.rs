@@ -83,6 +83,13 @@ impl Workload {
         }
     }
 
+    /// Reports that the file that the operator has read may not show which rooms were deleted.
+    pub fn note_unlisted_deletions(&mut self, shard: u64) {
+        if self.auditor.doubt_room_deletions(shard) {
+            self.excuse("deletion-older-than-lost-log");
+        }
+    }
+
     /// Reports a command that the operator is about to send.
     pub fn begin_repeat(&mut self, repeat: Repeat) {
         let call = repeat.into_call(&self.auditor.losses);
