@@ -334,6 +334,12 @@ fn runs_with_a_shared_cache_budget_pass() {
 }
 
 #[test]
+fn a_fork_may_bring_back_entries_that_had_expired_when_a_subscription_began() {
+    let plan = "cluster,with=model+views+devices+bridge+relays+split+restore+promotion";
+    assert_eq!(judge_simulation(&Simulation::named(plan, 180_055_200_370).unwrap()), None);
+}
+
+#[test]
 fn a_rebuild_may_redact_the_edit_of_a_removed_message_that_never_had_an_entry() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_048_200_137).unwrap()), None);
 }

@@ -39,6 +39,8 @@ pub(super) struct Follower {
     position: Option<Position>,
     /// The first entry that the copy must have, unless retention has removed it.
     from: Option<u64>,
+    /// Where the stream began, if retention had left fewer earlier entries than it has asked for.
+    began_late: Option<u64>,
     /// The chain value of each entry.
     copy: BTreeMap<u64, [u8; 32]>,
     /// The room's head when it last began or resumed.
@@ -78,6 +80,7 @@ impl Follower {
             source: Source::Ended,
             position: None,
             from: matches!(options.start, Start::After(_)).then_some(1),
+            began_late: None,
             copy: BTreeMap::new(),
             head: 0,
             is_live: false,
@@ -180,7 +183,15 @@ impl Follower {
         match update {
             Update::Subscribed { epoch, next, head } => {
                 let earlier = if let Start::Last(entries) = self.options.start { entries } else { 0 };
-                self.from.get_or_insert((head + 1).saturating_sub(earlier.into()));
+                if self.from.is_none() {
+                    let from = (head + 1).saturating_sub(earlier.into());
+                    self.from = Some(from);
+                    self.began_late = (next > from).then_some(next);
+                }
+                // A fork can bring the missing entries back.
+                if self.cluster_changes != device.cluster_changes {
+                    self.from = self.from.max(self.began_late);
+                }
 
                 let chain = self.position.filter(|last| last.seq + 1 == next).and_then(|last| last.chain);
                 self.position = Some(Position { epoch: Some(epoch), seq: next - 1, chain });
@@ -251,6 +262,7 @@ impl Follower {
             Discontinuity::Retracted { from } => {
                 self.copy.retain(|seq, _| *seq < from);
                 self.from = self.from.min(Some(from));
+                self.began_late = self.began_late.min(Some(from));
                 self.position =
                     self.position.map(|at| Position { seq: at.seq.min(from - 1), chain: None, ..at });
                 Feed::Retracted { from }
