@@ -3,14 +3,15 @@
 //! Invariant: a replaced room keeps none of the link's events without a mapping, because no erasure would reach one.
 //! After `unlink`, no erasure reaches any event, so an entry's only copy stays.
 
-use crate::failure::{Code, Failure, Result, unless_refused};
+use crate::chat::MESSAGE;
+use crate::failure::{Code, Result, unless_refused};
 use crate::links::{Context, Ending, ReplacedRoom, create};
 use crate::matrix::event::Event;
 use crate::matrix::state::RoomState;
-use crate::outbound::levels;
+use crate::outbound::{levels, removed_files};
 use crate::output::Report;
 use crate::owed::redactions;
-use crate::recovery::{events, returned};
+use crate::recovery::{events, returned, unmatched};
 
 pub(super) async fn follow(cx: &Context, tombstone: &Event) -> Result {
     let Some(room) = tombstone.content()["replacement_room"].as_str() else { return Ok(()) };
@@ -47,40 +48,51 @@ async fn report_hidden_history(cx: &Context, room: &str) -> Result {
     Ok(())
 }
 
-/// Maps an event that the rebuild could not read. Returns whether it stays.
+/// Maps an event that the rebuild could not read, and repeats the removals that have missed it. Returns false for a stray.
 async fn match_late(cx: &Context, event: &Event) -> Result<bool> {
-    let ending = cx.record().ending;
-    let stays = async {
-        returned::adopt(cx, event).await?;
-        // An ending link sends nothing more, so a due entry gets no other copy.
-        Ok(cx.has_seen(&event.id) || (ending.is_some() && events::is_intact_copy(cx, event).await?))
-    };
-
-    match ending {
-        None => stays.await,
-        Some(Ending::Unlinked) => {
-            stays.await.or_else(
-                |failure: Failure| {
-                    if failure.temporary { Err(failure) } else { Ok(!failure.is_room_gone()) }
-                },
-            )
+    if !returned::is_returned(cx, event) {
+        if !cx.names.is_ours(&event.sender) && unmatched::recognize(cx, event).await? {
+            cx.mark_seen(&event.id);
         }
-        Some(_) => Ok(false),
+        return Ok(true);
+    }
+
+    returned::adopt(cx, event).await?;
+    if let Some((seq, _)) = cx.mapping_of(&event.id).filter(|it| it.1.kind == MESSAGE) {
+        removed_files::redact(cx, seq, &[]).await?;
+    }
+
+    // An ending link sends nothing more, so a due entry gets no other copy.
+    let is_ending = cx.record().ending.is_some();
+    Ok(cx.has_seen(&event.id) || (is_ending && events::is_intact_copy(cx, event).await?))
+}
+
+async fn is_stray(cx: &Context, room: &ReplacedRoom, event: &Event) -> Result<bool> {
+    let ending = cx.record().ending;
+    if !room.is_unmatched || ending.is_some_and(|it| it != Ending::Unlinked) {
+        return Ok(returned::is_returned(cx, event));
+    }
+
+    match match_late(cx, event).await {
+        Err(failure) if ending.is_some() && !failure.temporary => {
+            Ok(failure.is_room_gone() && returned::is_returned(cx, event))
+        }
+        stays => Ok(!stays?),
     }
 }
 
 /// Redacts the events that were on their way to a room when it was replaced.
 pub(crate) async fn redact_strays(cx: &Context) -> Result {
     let (rooms, now) = (cx.record().replaced.clone(), cx.unix());
-    for (at, ReplacedRoom { id, token, is_unmatched, .. }) in rooms.iter().enumerate() {
+    for (at, room @ ReplacedRoom { id, token, is_unmatched, .. }) in rooms.iter().enumerate() {
         if *is_unmatched {
             redactions::accept_invitation(cx, id).await?;
         }
 
         let mut from = token.clone();
         while let Some(page) = unless_refused(cx.timeline(id, from, false).await)? {
-            for event in page.events.iter().flatten().filter(|it| returned::is_returned(cx, it)) {
-                if !(*is_unmatched && match_late(cx, event).await?) {
+            for event in page.events.iter().flatten() {
+                if is_stray(cx, room, event).await? {
                     redactions::redact(cx, id, &event.id, &event.sender).await?;
                 }
             }

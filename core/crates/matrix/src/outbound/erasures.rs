@@ -28,6 +28,7 @@ pub(crate) async fn carry(cx: &Context, erasure: &Entry) -> Result {
     }
 
     unmatched::note_erasure(cx, seq).await?;
+    gaps::note_erasure_in_unmatched_room(cx, erasure.seq, seq);
     match cx.entry(seq).await? {
         Some(erased) if erased.kind == REACTION => compare_reactions(cx, &erased).await,
         Some(erased) if erased.kind == SETTINGS => titles::erase(cx).await,

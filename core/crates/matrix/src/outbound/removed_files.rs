@@ -13,13 +13,17 @@ use crate::media;
 
 /// Redacts the events of the files that an edit has removed. A replacement would leave them in the first version.
 pub(super) async fn carry(cx: &Context, edit: &Entry) -> Result {
-    let seq = edit.parent;
-    let Some(mapping) = cx.mapping(seq).filter(|_| edit.body()["attachments"].is_array()) else {
+    if !edit.body()["attachments"].is_array() {
         return Ok(());
-    };
+    }
+    redact(cx, edit.parent, &media::files_of(edit)).await
+}
+
+/// Redacts the events of a message's removed files. Those in `kept` are not checked.
+pub(crate) async fn redact(cx: &Context, seq: u64, kept: &[Value]) -> Result {
+    let Some(mapping) = cx.mapping(seq) else { return Ok(()) };
     let Some(message) = cx.entry(seq).await? else { return Ok(()) };
     let room = cx.room_of(&mapping);
-    let kept = media::files_of(edit);
 
     let events = core::iter::once(&mapping.event).chain(&mapping.further);
     for (file, event) in media::files_of(&message).iter().zip(events) {

@@ -106,6 +106,13 @@ pub(crate) fn note_unmapped_erasure(cx: &Context, erasure: u64, erased: u64) {
     cx.update(|it| it.gap.note_erasure(erasure, erased, has_unplaced));
 }
 
+/// The erased entry may have an event in a replaced room, and may expire before the bot can read that room.
+pub(crate) fn note_erasure_in_unmatched_room(cx: &Context, erasure: u64, erased: u64) {
+    if cx.mapping(erased).is_none() && cx.record().replaced.iter().any(|it| it.is_unmatched) {
+        cx.update(|it| it.gap.note_erasure(erasure, erased, false));
+    }
+}
+
 /// An event was listed as unplaced after the rebuild. An earlier erasure may have meant it.
 pub(crate) fn note_late_event(cx: &Context) {
     cx.update(|it| it.gap.open_for_unmapped());

@@ -165,7 +165,8 @@ pub(crate) fn note_invitation(shared: &Shared, event: &Event) {
     for link in shared.links.borrow().values() {
         let is_own = link.record().matrix_rooms.iter().any(|it| it == event.room());
         let is_unmatched = link.record().replaced.iter().any(|it| it.is_unmatched && it.id == event.room());
-        if is_unmatched || (is_own && count(shared, link) > 0) {
+        let may_need_room = link.record().recovery.is_database_behind || count(shared, link) > 0;
+        if is_unmatched || (is_own && may_need_room) {
             link.table(shared, READMISSIONS).put(event.room(), &true);
         }
     }

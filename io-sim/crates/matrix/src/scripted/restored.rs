@@ -191,43 +191,79 @@ fn a_returned_event_of_a_ghost_stays_until_its_erasure_if_it_is_the_only_one() {
     check(|seed, _| begin_without_first(seed, STEPS));
 }
 
+fn the_bot_is_kicked(script: &mut Script, _: &mut dyn Network) -> bool {
+    let kick = Event::member(&first_event(script).room, ADMIN, &names().bot(), "leave");
+    script.run.homeserver.rooms.store(kick);
+    true
+}
+
+fn the_rebuild_has_skipped_a_room(script: &mut Script, _: &mut dyn Network) -> bool {
+    let has_skipped =
+        |it: &Value| it["replaced"][0]["is_unmatched"] == true && it["recovery"]["rebuilt_at"].is_u64();
+    script.run.host.link_records().values().any(has_skipped)
+}
+
+fn the_bot_is_invited(script: &mut Script, _: &mut dyn Network) -> bool {
+    let invitation = Event::member(&first_event(script).room, ADMIN, &names().bot(), "invite");
+    script.run.homeserver.rooms.store(invitation);
+    true
+}
+
+/// After these, the rebuild has ended without the replaced room, which has a message from each side.
+const REPLACED_ROOM_IS_SKIPPED: &[Step] = &[
+    sender_joins_and_writes,
+    last_message_has_crossed,
+    a_chat_user_writes,
+    events_have_crossed::<1>,
+    the_room_is_upgraded,
+    time_passes,
+    a_chat_user_writes,
+    events_have_crossed::<2>,
+    the_bot_is_kicked,
+    the_database_is_lost,
+    the_rebuild_has_skipped_a_room,
+];
+
 #[test]
 fn an_event_in_a_replaced_room_that_the_rebuild_cannot_read_stays_until_its_erasure() {
-    fn the_bot_is_kicked(script: &mut Script, _: &mut dyn Network) -> bool {
-        let kick = Event::member(&first_event(script).room, ADMIN, &names().bot(), "leave");
-        script.run.homeserver.rooms.store(kick);
-        true
-    }
-
-    fn the_rebuild_has_skipped_that_room(script: &mut Script, _: &mut dyn Network) -> bool {
-        let has_skipped =
-            |it: &Value| it["replaced"][0]["is_unmatched"] == true && it["recovery"]["rebuilt_at"].is_u64();
-        script.run.host.link_records().values().any(has_skipped)
-    }
-
-    fn the_bot_is_invited(script: &mut Script, _: &mut dyn Network) -> bool {
-        let invitation = Event::member(&first_event(script).room, ADMIN, &names().bot(), "invite");
-        script.run.homeserver.rooms.store(invitation);
-        true
-    }
-
     const STEPS: &[Step] = &[
-        a_chat_user_writes,
-        events_have_crossed::<1>,
-        the_room_is_upgraded,
-        time_passes,
-        a_chat_user_writes,
-        events_have_crossed::<2>,
-        the_bot_is_kicked,
-        the_database_is_lost,
-        the_rebuild_has_skipped_that_room,
         the_bot_is_invited,
         time_passes,
         the_first_event_is_visible::<true>,
         its_entry_is_erased,
         the_first_event_is_visible::<false>,
     ];
-    check(|seed, _| Script::begin(seed, STEPS));
+    check(|seed, _| Script::begin(seed, [REPLACED_ROOM_IS_SKIPPED, STEPS].concat().leak()));
+}
+
+#[test]
+fn erasures_reach_the_events_of_both_sides_once_the_bot_is_back_in_a_replaced_room() {
+    fn message_of_sender(script: &Script) -> &Event {
+        let mut events = script.run.homeserver.rooms.events.iter();
+        events.find(|it| it.sender == SENDER && it.kind == MESSAGE).expect("they have written")
+    }
+
+    fn the_senders_entry_is_erased(script: &mut Script, _: &mut dyn Network) -> bool {
+        let mut entries = script.run.backend.logs[LOBBY].values();
+        let entry =
+            entries.find(|it| it["author"] == SENDER && number(&it["kind"]) == 1).expect("it has crossed");
+        let seq = number(&entry["seq"]);
+        script.run.write(LOBBY, None, "erase", json!({"seq": seq}));
+        true
+    }
+
+    fn both_are_redacted(script: &mut Script, _: &mut dyn Network) -> bool {
+        !message_of_sender(script).is_visible() && !first_event(script).is_visible()
+    }
+
+    const STEPS: &[Step] = &[
+        its_entry_is_erased,
+        the_senders_entry_is_erased,
+        time_passes,
+        the_bot_is_invited,
+        both_are_redacted,
+    ];
+    check(|seed, _| Script::begin(seed, [REPLACED_ROOM_IS_SKIPPED, STEPS].concat().leak()));
 }
 
 #[test]
