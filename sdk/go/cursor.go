@@ -81,7 +81,10 @@ func (s *Subscription) onRefused(refusal *Error) {
 	case code == ErrPositionAhead && s.skipTo != 0:
 		// The expired entries were those of an earlier room of this name.
 		s.skipTo = 0
-	case code == ErrPositionRetracted && s.cursor != nil && refusal.Seq > 0 && refusal.Seq <= max(s.cursor.Seq, s.skipTo):
+	case code == ErrPositionRetracted && s.skipTo != 0 && refusal.Seq > s.cursor.Seq:
+		// The fork has lost only the retention that the subscription was about to skip.
+		s.skipTo = 0
+	case code == ErrPositionRetracted && s.cursor != nil && refusal.Seq > 0 && refusal.Seq <= s.cursor.Seq:
 		s.markers = markers{}
 		s.jump(Retracted, refusal.Seq)
 	case (code == ErrPositionDiverged || code == ErrClusterReplaced) && s.cursor != nil:

@@ -228,6 +228,10 @@ func TestExpiredEntriesAreSkippedOnlyInTheRoomThatHadThem(t *testing.T) {
 			e.refuse(skip, ErrPositionAhead)
 			e.reply(e.expect("subscribe"), `{"epoch":"3","first":"1","next":"1"}`)
 		}, &Event{Epoch: 3, Seq: 1}},
+		"fork that loses the retention": {func(e *fakeEdge, skip command) {
+			e.send(fmt.Sprintf(`{"id":%d,"error":{"code":14010,"seq":"4"}}`, skip.id))
+			e.reply(e.expect("subscribe"), `{"epoch":"3","first":"1","next":"1"}`)
+		}, &Event{Epoch: 3, Seq: 1}},
 		"longer successor": {func(e *fakeEdge, skip command) {
 			e.reply(skip, `{"epoch":"3","first":"1","next":"7"}`)
 			e.reply(e.expect("unsubscribe"), "{}")

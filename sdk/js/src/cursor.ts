@@ -113,7 +113,9 @@ export class Cursor {
     if (isError(error, "cluster_replaced") || isError(error, "position_diverged")) return this.onRestored();
     if (isError(error, "position_retracted")) {
       const first = BigInt(error.details.seq ?? 0);
-      return first < 1n || first > (this.#skipTo ?? this.seq ?? 0n) ? this.events.failed(error) : this.#jump("retracted", first);
+      // The fork has lost only the retention that this cursor was about to skip.
+      if (this.#skipTo !== undefined && first > this.seq!) return this.#moveTo(this.seq!);
+      return first < 1n || first > (this.seq ?? 0n) ? this.events.failed(error) : this.#jump("retracted", first);
     }
     if (isError(error, "position_gone")) {
       const first = BigInt(error.details.seq ?? 0);

@@ -74,6 +74,17 @@ test("offline, a subscription waits until it is aborted or its deadline has pass
   assert.deepEqual(waiting, ["timeout"]);
 });
 
+test("a fork that loses the retention makes a cursor skip nothing", async (t) => {
+  const { socket, follow, accept } = await connected(t);
+  const seen = follow({ since: { seq: 0 } });
+  await socket.take("subscribe").refuse("position_gone", { seq: "20" });
+  await socket.take("subscribe").refuse("position_retracted", { seq: "9" });
+  assert.equal(socket.commands[0].params.since.seq, "0");
+  await accept(1);
+  await socket.event(1);
+  assert.deepEqual(seen, [1]);
+});
+
 test("a room that is replaced while expired entries are skipped is read from the given position", async (t) => {
   const { socket, follow, accept } = await connected(t);
   const seen = follow({ since: { seq: 0 } });
