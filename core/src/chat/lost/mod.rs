@@ -14,7 +14,7 @@ use self::kinds::{Loss, Topic, loss_of};
 pub use self::released::{LostSink, Remedy, RemedyKind};
 use super::Chat;
 use super::rows::global::ended_key;
-use super::tables::{DeletionRow, RevocationRow, Row as _, tracked_since};
+use super::tables::{DeletionRow, RevocationRow, Row as _, deletions_complete_since};
 use crate::machine::Unanswered;
 use crate::order::Collect as _;
 use crate::shard::lineage::ForkPoint;
@@ -378,7 +378,7 @@ impl Search<'_> {
         }
 
         // A shard lists its deletions only once something has needed the change stream.
-        let is_listed = chat.changes.are_tracked() && tracked_since(&chat.forest) <= self.since;
+        let is_listed = chat.changes.are_tracked() && deletions_complete_since(&chat.forest) <= self.since;
         if self.log.unread > 0 && !is_listed {
             let subject = Subject { tenant: SYSTEM, room: "", user: UNLISTED_DELETIONS };
             self.sink

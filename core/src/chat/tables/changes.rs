@@ -68,6 +68,11 @@ pub(crate) fn tracked_since(forest: &Forest) -> u64 {
     HorizonRow::at(forest, HORIZONS).0.get()
 }
 
+/// The list has every deletion after this time.
+pub(crate) fn deletions_complete_since(forest: &Forest) -> u64 {
+    (0..=HORIZONS).map(|slot| HorizonRow::at(forest, slot).0.get()).max().unwrap_or(0)
+}
+
 pub(crate) struct Changes {
     /// The latest time in any of the rows.
     pub(crate) latest: u64,
