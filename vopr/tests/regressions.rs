@@ -340,6 +340,12 @@ fn a_fork_may_bring_back_entries_that_had_expired_when_a_subscription_began() {
 }
 
 #[test]
+fn a_mirror_may_rely_on_a_state_that_corruption_has_just_destroyed() {
+    let plan = "cluster,with=model+views+devices+bridge+relays+recovery+remount+switch";
+    assert_eq!(judge_simulation(&Simulation::named(plan, 180_055_200_582).unwrap()), None);
+}
+
+#[test]
 fn a_rebuild_may_redact_the_edit_of_a_removed_message_that_never_had_an_entry() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_048_200_137).unwrap()), None);
 }

@@ -46,6 +46,10 @@ pub enum MirrorEvent {
         is_complete: bool,
         all: Vec<ReplicaId>,
     },
+    /// A replica has started, and cannot read the state in its file.
+    Damaged {
+        of: ReplicaId,
+    },
     /// The operator is told that the log is copied through this op.
     Copied {
         forks: usize,
@@ -174,6 +178,9 @@ impl World<'_> {
             });
         }
         if old.is_complete != Some(is_complete) {
+            if old.is_complete.is_none() && state.state_lost {
+                events.push(MirrorEvent::Damaged { of: by });
+            }
             let is_judged = is_mirror && old.is_complete.is_some();
             events.push(MirrorEvent::State {
                 of: by,

@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use io_sim::observe::mirrors::{MirrorEvent, StoredLog};
 use io_sim::observe::record::Record;
-use tigerchat_core::types::{ReplicaId, ShardId};
+use tigerchat_core::types::{Instant, ReplicaId, ShardId};
 use tigerchat_core::wire::entry::Digest;
 
 use super::{Checker, Run, require};
 
 /// The manual's 5 s, and the time for a read that was waiting for a block.
 const STALE_MAX: Duration = Duration::from_millis(5_500);
+
+/// How long a mirror relies on another's last answer.
+const ANSWER_VALID: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Mirrors(BTreeMap<ShardId, Shard>);
@@ -26,6 +29,8 @@ struct Shard {
     roots: BTreeMap<(usize, u64), Digest>,
     copied: BTreeMap<usize, u64>,
     complete: BTreeSet<ReplicaId>,
+    /// When a replica has found that a fault had destroyed its complete state, until the others must know of that.
+    damaged: BTreeMap<ReplicaId, Instant>,
     /// The mirrors in the newest directory. A mirror's own node may know fewer.
     placed: Vec<ReplicaId>,
     /// The log in which each replica's file has last executed an entry.
@@ -104,7 +109,8 @@ impl Shard {
 
     /// Whether a complete state is left when the mirror `of` has none. `known` are the mirrors that its node knows.
     fn has_state_beside(&self, of: ReplicaId, known: &[ReplicaId]) -> bool {
-        let is_running = known.iter().chain(&self.placed).any(|id| self.complete.contains(id));
+        let seems_complete = |id| self.complete.contains(id) || (*id != of && self.damaged.contains_key(id));
+        let is_running = known.iter().chain(&self.placed).any(seems_complete);
         is_running || self.logs.get(&of).is_some_and(|log| self.kept_aside.contains(log))
     }
 
@@ -186,7 +192,13 @@ impl Checker for Mirrors {
     fn check(&mut self, run: &Run, record: &Record) -> Result<(), String> {
         let Record::Mirror(shard, event) = record else { return Ok(()) };
         let copies = self.0.entry(*shard).or_default();
+        if let MirrorEvent::Damaged { of } = event
+            && copies.complete.contains(of)
+        {
+            copies.damaged.insert(*of, run.now);
+        }
         if matches!(event, MirrorEvent::State { .. }) {
+            copies.damaged.retain(|_, at| run.now.since(*at) < ANSWER_VALID);
             copies.placed = run.directory.mirrors_of(*shard).iter().map(|it| it.id).collect();
         }
         copies.check(event).map_err(|what| format!("shard {}: {what}", shard.0))
