@@ -108,7 +108,7 @@ impl Page<'_> {
         self.answer.patch(self.start + EPOCH_AT, &number.to_le_bytes());
     }
 
-    /// The same for the number after the epoch.
+    /// Overwrites `first` in an answer that is about no room. Its meaning depends on the query.
     pub(super) fn set_first(&mut self, number: u64) {
         self.answer.patch(self.start + EPOCH_AT + size_of::<u64>(), &number.to_le_bytes());
     }

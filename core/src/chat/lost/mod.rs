@@ -377,7 +377,7 @@ impl Search<'_> {
             ));
         }
 
-        // A shard lists its deletions only once something has needed the change stream.
+        // The list of deletions may have begun after the fork, or have dropped some. Only the log then has those.
         let is_listed = chat.changes.are_tracked() && deletions_complete_since(&chat.forest) <= self.since;
         if self.log.unread > 0 && !is_listed {
             let subject = Subject { tenant: SYSTEM, room: "", user: UNLISTED_DELETIONS };

@@ -157,7 +157,7 @@ pub(crate) fn abandon(shared: &Shared, room: &str) {
     }
 }
 
-/// Takes any announced event. The bot also returns to a replaced room, or to that of an ending link, in order to redact.
+/// Takes any announced event. The bot also returns to a replaced room, or to that of an ending link, to redact or to match.
 pub(crate) fn note_invitation(shared: &Shared, event: &Event) {
     if event.membership() != Some((&shared.names.bot(), "invite")) {
         return;
