@@ -1,8 +1,8 @@
 //! The frames of an application's calls, and the outcomes that may follow from them.
 //!
 //! Invariant: an application has one unanswered call of a method, and the SDK makes none of these by itself. So a
-//! frame's method names its call. The exception is a linearizable `room_info`, which only a timeline sends: see
-//! "Mentions in a side panel" in `docs/clients/attention.md`.
+//! frame's method names its call. The exception is a `room_info` that only a timeline sends: with an epoch for the
+//! user's role, or linearizable for "Mentions in a side panel" in `docs/clients/attention.md`.
 
 use std::collections::BTreeMap;
 
@@ -155,7 +155,7 @@ impl Attempts {
         has_conditions: bool,
     ) -> Result<(), String> {
         let Command { id, method, params } = command;
-        if method == "room_info" && params["consistency"] == "linearizable" {
+        if method == "room_info" && (params["consistency"] == "linearizable" || !params["epoch"].is_null()) {
             return Ok(());
         }
 

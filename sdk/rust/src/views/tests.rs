@@ -159,40 +159,31 @@ fn a_page_decides_on_the_first_unread_reply_of_an_earlier_thread() {
 }
 
 #[test]
-fn a_visitor_reads_a_parent_for_one_reply_and_again_on_turning_out_to_be_a_member() {
+fn the_role_is_read_for_the_first_reply_and_again_after_it_has_changed() {
     let mut state = TimelineState::new("a", TimelineOptions::default(), "bob");
     state.set_features(&["attention".into()]);
     state.begin_load();
     state.reset(page(5, 5));
 
-    let stale = [6, 7].map(|seq| {
+    let reply = |seq| {
         let mut reply = message(seq);
         reply["parent"] = json!(5);
-        state.apply(parse(reply))
-    });
-    assert_eq!(stale, [Some(Stale::Message(5)), None]);
+        parse(reply)
+    };
+    assert!(!state.needs_role(&parse(message(6))));
+    assert!(state.needs_role(&reply(6)));
 
-    state.on_event(Event::Output(&Output::Inbox("a".into(), Some(parse(json!({"head": 7}))))));
-    assert_eq!(state.take_outdated(), [5].into());
-}
+    state.is_member = Some(true);
+    assert_eq!(state.apply(reply(6)), None);
+    assert_eq!(state.value().messages[0].unread_replies, 1);
+    assert!(!state.needs_role(&reply(7)));
 
-#[test]
-fn a_push_from_before_the_users_removal_does_not_make_replies_unread() {
-    let mut state = TimelineState::new("a", TimelineOptions::default(), "bob");
-    state.set_features(&["attention".into()]);
-    state.begin_load();
-    state.reset(page(5, 5));
-
-    let mut removal = message(6);
+    let mut removal = message(7);
     removal["kind"] = json!(5);
     removal["body"] = json!({"user": "bob", "role": "none"});
     state.apply(parse(removal));
-    state.on_event(Event::Output(&Output::Inbox("a".into(), Some(parse(json!({"head": 5}))))));
-
-    let mut reply = message(7);
-    reply["parent"] = json!(5);
-    state.apply(parse(reply));
-    assert_eq!(state.value().messages[0].unread_replies, 0);
+    assert_eq!(state.take_outdated(), [5].into());
+    assert!(state.needs_role(&reply(8)));
 }
 
 #[test]

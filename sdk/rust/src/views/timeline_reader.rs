@@ -13,10 +13,11 @@ use super::pages::{PAGE_MAX, Pages, following};
 use super::timeline::{Anchor, TimelineOptions};
 use super::timeline_state::{Side, Stale, TimelineState};
 use super::view::{View, ViewStatus, failure_of};
+use crate::params::Params;
 use crate::shared::Blocked;
 use crate::{
     Client, Commands, Discontinuity, Entry, ErrorCode, Failure, HistoryQuery, Page, Pending, Position,
-    Result, Start, SubscribeOptions, Subscription, Update, runtime,
+    Result, Role, RoomInfo, Start, SubscribeOptions, Subscription, Update, runtime,
 };
 
 /// After a reconnect, a timeline that is more entries behind than this reads a page in place of them.
@@ -169,6 +170,12 @@ impl Reader {
 
     async fn apply(&self, entry: Entry) -> Result<()> {
         let _turn = self.turn.lock().await;
+        if self.view.lock().needs_role(&entry) {
+            let params = Params::room(&self.room).with("epoch", &entry.epoch);
+            let role = self.client.call::<RoomInfo>("room_info", &params).await?.membership.role;
+            self.view.lock().is_member = Some(!matches!(role, Role::None | Role::Banned));
+        }
+
         let erased = entry.erased_seq();
         let stale = self.view.change(|state| state.apply(entry));
         if let Some(erased) = erased {

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::hidden_mentions::HiddenMentions;
 use super::message::{Delivery, Message, MessageChange, MessageId, NoticeKind};
-use super::outdated::{Outdated, Standing};
+use super::outdated::Outdated;
 use super::own_writes::{Identity, OwnWrites};
 use super::timeline::{Anchor, TimelineOptions};
 use super::timeline_copy::{Header, KeptMessage};
@@ -25,6 +25,9 @@ use crate::{
     Entry, EntryKind, Failure, Json, MessageTotals, Page, Pending, QueuedWrite, Receipt, State, Summary,
     Ticket,
 };
+
+/// A page counts the unread ones among this many of a thread's last replies.
+const REPLIES_COUNTED: u64 = 100;
 
 /// A snapshot of a [`Timeline`](super::Timeline).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,11 +108,10 @@ pub(super) struct TimelineState {
     pub(super) connections: u64,
     /// The id of the cluster in which it last started, or in which its copy was read.
     pub(super) cluster: Option<String>,
+    /// Only a member has unread replies. It is unknown until a reply [needs it](Self::needs_role).
+    pub(super) is_member: Option<bool>,
     room: String,
     own: OwnWrites,
-    standing: Standing,
-    /// The last entry that may have changed the user's role. An older push of the inbox says nothing about it.
-    standing_since: u64,
     features: Vec<String>,
     is_client_in_background: bool,
     /// The subscription has caught up or been interrupted before.
@@ -151,12 +153,7 @@ impl Model for TimelineState {
             Event::Output(Output::Written(ticket, outcome)) => {
                 effect.is_changed = self.on_written(*ticket, outcome);
             }
-            Event::Output(Output::Inbox(room, state)) if *room == self.room => {
-                if state.as_ref().is_some_and(|it| it.head >= self.standing_since) {
-                    self.standing.on_membership(&mut self.outdated);
-                }
-                effect.wakes = true;
-            }
+            Event::Output(Output::Inbox(room, _)) if *room == self.room => effect.wakes = true,
             Event::Output(Output::State(State::Connected(connected))) => {
                 self.connections += 1;
                 self.set_features(&connected.features);
@@ -297,7 +294,6 @@ impl TimelineState {
             Notice::Removed(room) if *room == self.room => self.on_role_change(),
             // The push has a count, but does not say which of the live replies it includes.
             Notice::ThreadRead { room, thread } if *room == self.room => {
-                self.standing.on_membership(&mut self.outdated);
                 self.outdated.seqs.insert(*thread);
                 self.hidden.is_due = true;
             }
@@ -307,15 +303,14 @@ impl TimelineState {
     }
 
     fn on_role_change(&mut self) {
-        self.standing = Standing::Unknown;
+        self.is_member = None;
         self.outdated.has_parents |= self.has_feature("attention");
     }
 
     pub(super) fn subscribe_at(&mut self, seq: u64) {
         self.received = seq;
         self.was_live = false;
-        self.standing = Standing::Unknown;
-        self.standing_since = seq;
+        self.is_member = None;
     }
 
     /// Markers are missed even if the connection broke before the subscription was first live.
@@ -460,10 +455,6 @@ impl TimelineState {
     pub(super) fn refresh(&mut self, page: Page) {
         for entry in page.messages {
             let Some(row) = self.index_of(entry.seq).map(|at| &mut self.rows[at]) else { continue };
-            if entry.unread_replies > 0 {
-                self.standing.on_membership(&mut self.outdated);
-            }
-
             row.message = succeed(row.message.clone(), Message::committed(entry));
             row.as_of = page.head;
         }
@@ -483,11 +474,22 @@ impl TimelineState {
         self.rows.retain(|row| row.seq >= first);
     }
 
+    /// Whether the user's role must be read before this entry is applied.
+    pub(super) fn needs_role(&self, entry: &Entry) -> bool {
+        self.is_member.is_none() && self.may_be_unread_reply(entry)
+    }
+
+    fn may_be_unread_reply(&self, entry: &Entry) -> bool {
+        entry.kind == EntryKind::Message
+            && entry.author != self.own.user
+            && self.has_feature("attention")
+            && entry.parent.is_some_and(|parent| self.index_of(parent).is_some())
+    }
+
     /// Applies the room's next entry.
     pub(super) fn apply(&mut self, entry: Entry) -> Option<Stale> {
         let (seq, stale) = (entry.seq, self.apply_to_target(&entry));
         if entry.kind == EntryKind::Member && is_about(&entry, &self.own.user) {
-            self.standing_since = seq;
             self.on_role_change();
         }
 
@@ -510,11 +512,6 @@ impl TimelineState {
 
     fn apply_to_target(&mut self, entry: &Entry) -> Option<Stale> {
         let erased = entry.erased_seq();
-        if erased.is_some() && self.standing == Standing::Visitor {
-            // The parent that was read may have lacked an unread reply only because of this erasure.
-            self.standing = Standing::Unknown;
-        }
-
         let Some(at) = self.index_of(erased.or(entry.parent)?) else {
             return erased
                 .filter(|erased| self.rows.iter().any(|row| row.seq < *erased))
@@ -522,7 +519,7 @@ impl TimelineState {
         };
 
         let is_own = entry.author == self.own.user;
-        let is_unread_reply = entry.kind == EntryKind::Message && !is_own && self.has_feature("attention");
+        let is_unread_reply = self.may_be_unread_reply(entry) && self.is_member == Some(true);
         let hides_reactions = self.has_feature("accounts");
         let row = &mut self.rows[at];
         if entry.kind == EntryKind::Reaction && is_own {
@@ -540,7 +537,7 @@ impl TimelineState {
             hides_reactions
         } else {
             let message = Arc::make_mut(&mut row.message);
-            message.apply(entry, &self.own.user) && (!is_unread_reply || self.standing.count_reply(message))
+            message.apply(entry, &self.own.user) && (!is_unread_reply || count_unread_reply(message))
         };
         (!is_current).then_some(Stale::Message(row.seq))
     }
@@ -677,6 +674,17 @@ fn succeed(old: Arc<Message>, new: Message) -> Arc<Message> {
 }
 
 /// Whether the entry of a member's change may concern this user.
+/// Returns false if the parent must be read again.
+fn count_unread_reply(parent: &mut Message) -> bool {
+    // A thread that began before shard release 3 never has unread replies, and only a page shows that.
+    if parent.unread_replies == 0 && parent.replies > 1 {
+        return false;
+    }
+
+    parent.unread_replies = (parent.unread_replies + 1).min(REPLIES_COUNTED);
+    true
+}
+
 fn is_about(entry: &Entry, user: &str) -> bool {
     #[derive(Deserialize)]
     struct Change {
