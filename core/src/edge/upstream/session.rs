@@ -27,6 +27,7 @@ use crate::edge::env::Env;
 use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::{Draft, Pool, SharedBuffer};
 use crate::shard::batching;
+use crate::shard::map::ShardMap;
 use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, ReplicaId, ShardId};
 use crate::wire::chat::{COMMANDS_MAX, OUTCOME};
 use crate::wire::codec::Reader;
@@ -95,6 +96,9 @@ pub(crate) struct Session {
     members: u32,
     /// Its mirrors. They serve reads, and answer as members once the shard has been handed over to them.
     pub(super) mirrors: Vec<ReplicaId>,
+    /// If it has mirrors, its members according to the map. Around a switch of regions, either `replicas` or the map
+    /// can be the older one, so the edge pings both regions.
+    placed: Vec<ReplicaId>,
     window: usize,
     /// Maximum requests held in any state. Sent requests return to the queue after an eviction.
     held_max: usize,
@@ -232,9 +236,17 @@ impl Session {
         &self.replicas
     }
 
-    /// The members, and then the mirrors.
+    /// Adopts the map's mirrors and members, as further copies to ping.
+    pub(super) fn set_regions(&mut self, map: &ShardMap) {
+        self.mirrors = map.mirrors.get(&self.shard).cloned().unwrap_or_default();
+        let placed = map.replicas.get(&self.shard).filter(|_| !self.mirrors.is_empty());
+        self.placed = placed.cloned().unwrap_or_default();
+    }
+
+    /// The members, and then the other copies.
     pub(super) fn copies(&self) -> impl Iterator<Item = ReplicaId> {
-        self.replicas.iter().chain(self.mirrors.iter().filter(|id| !self.replicas.contains(id))).copied()
+        let others = self.mirrors.iter().chain(&self.placed).filter(|id| !self.replicas.contains(id));
+        self.replicas.iter().chain(others).copied()
     }
 
     pub(crate) fn is_refused(&self) -> bool {

@@ -67,11 +67,6 @@ impl Session {
     /// Adopts a newer membership.
     pub(crate) fn on_members(&mut self, members: &Members, now: Instant) {
         if members.number > self.members && !members.is_unknown() {
-            // The first list, or the map, can be from before a switch of regions. Pings to both regions find the newer one.
-            if self.members == 0 && members.ids().all(|id| self.mirrors.contains(&id)) {
-                self.mirrors = core::mem::take(&mut self.replicas);
-            }
-
             self.members = members.number;
             self.replicas = members.ids().collect();
             self.relay = self.relay.filter(|relay| self.replicas.contains(relay));
@@ -172,5 +167,38 @@ impl Session {
             self.begin_search(now);
             self.ping(now, effects);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use super::*;
+    use crate::edge::config::EdgeLimits;
+    use crate::edge::env::Env;
+    use crate::shard::map::ShardMap;
+
+    #[test]
+    fn a_late_list_of_the_old_members_leaves_the_new_ones_in_reach_after_a_switch() {
+        let env = Env::for_tests(EdgeLimits::for_shard(4096, 2));
+        let shard = env.config.shard;
+        let now = env.now.mono;
+        let old_members = |number| {
+            let mut members = Members::first(3, 2).unwrap();
+            members.number = number;
+            members
+        };
+
+        let mut map = ShardMap::default();
+        map.mirrors.insert(shard, (0..3).map(ReplicaId).collect());
+        map.replicas.insert(shard, (3..6).map(ReplicaId).collect());
+
+        let mut session = Session::new(&env, shard, &env.config.replicas);
+        session.on_members(&old_members(1), now);
+        session.set_regions(&map);
+        session.on_placement(&map.replicas[&shard], now);
+        session.on_members(&old_members(2), now);
+        assert_eq!(Vec::from_iter(session.copies()), Vec::from_iter((0..6).map(ReplicaId)));
     }
 }
