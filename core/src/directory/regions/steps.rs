@@ -97,7 +97,9 @@ impl Planner<'_> {
                 || observed.replica(shard.id, placed).is_some_and(|it| it.condition == Condition::Lost)
                 || copy.wanted < 3
         };
-        let mut spare = copy.mirrors.iter().filter(is_spare).filter(|_| !directory.settings.is_paused);
+        // Without a leader, the shard may have to be recovered from that mirror's file.
+        let may_replace = !directory.settings.is_paused && copy.is_led;
+        let mut spare = copy.mirrors.iter().filter(is_spare).filter(|_| may_replace);
         let old = spare.find(|(it, _)| mirror_defect(directory, observed, shard, it)).map(|(it, _)| *it);
         let count = Some((copy.wanted + usize::from(old.is_some())).saturating_sub(copy.mirrors.len()))
             .filter(|it| *it > 0)?;
@@ -206,5 +208,40 @@ impl Planner<'_> {
             Ok(recovery) => Ok(Step { action: Action::Change(recovery.into_change()), reason }),
             Err(refusal) => self.wait(&format!("cannot get a new group: {}", refusal.cause)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::time::Duration;
+
+    use super::*;
+    use crate::directory::testing::{cluster, node};
+    use crate::directory::{NodeState, Sighting};
+    use crate::types::ShardId;
+
+    #[test]
+    fn a_mirror_is_replaced_only_while_its_shard_has_a_leader() {
+        let shard = ShardId(1);
+        let (mut directory, mut observed) = cluster(&["", "", ""], 1);
+        let nodes = (3..7).map(|id| node(id, "")).collect();
+        let add = RegionChange::Add { active: "main".into(), name: "west".into(), nodes };
+        let place = RegionChange::Mirror { shard, replaces: None, nodes: (3..6).map(NodeId).collect() };
+        directory.apply(&Change::Extend).unwrap();
+        for change in [add, place] {
+            directory.apply(&Change::Region { change }).unwrap();
+        }
+
+        let mut idle = observed.nodes[&NodeId(0)].clone();
+        idle.report.replicas.clear();
+        observed.nodes.extend((4..7).map(|id| (NodeId(id), idle.clone())));
+        observed.nodes.insert(NodeId(3), Sighting { silent: Duration::MAX, ..Sighting::default() });
+        directory.nodes.get_mut(&NodeId(3)).unwrap().state = NodeState::Retiring;
+
+        let next = |observed: &Observed| next_step(&directory, observed).map(|step| step.reason);
+        assert_eq!(next(&observed).as_deref(), Some("replace a mirror of shard 1"));
+
+        observed.nodes.get_mut(&NodeId(0)).unwrap().up_for = None;
+        assert_eq!(next(&observed), None);
     }
 }
