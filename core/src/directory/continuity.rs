@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use super::codec::fields;
 use super::observed::Observed;
 use super::recovery::{ACCEPTED_OLDER, PROMOTED, Recovery};
-use super::state::{Change, Directory, NodeId, NodeState, Placed};
+use super::state::{Change, Directory, NodeId, NodeState, Placed, ShardEntry};
 use crate::shard::fork_id::ForkRank;
 use crate::shard::lineage::{Fork, ForkPlan, Lineage, LogTail};
 use crate::shard::map::DIRECTORY;
@@ -295,8 +295,8 @@ impl Directory {
     }
 
     fn establish_founders(&mut self, shard: ShardId) {
-        if let Some(last) = self.shards.get(&shard).and_then(|entry| entry.founders.checked_sub(1)) {
-            self.establish(shard, ReplicaId(last.into()));
+        if let Some(last) = self.shards.get(&shard).and_then(ShardEntry::last_founder) {
+            self.establish(shard, last);
         }
     }
 

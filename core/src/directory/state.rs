@@ -146,6 +146,10 @@ impl ShardEntry {
         self.replicas.iter().any(|placed| placed.is_leaving)
     }
 
+    pub(super) fn last_founder(&self) -> Option<ReplicaId> {
+        self.founders.checked_sub(1).map(|last| ReplicaId(last.into()))
+    }
+
     /// The members with which a replica's missing data file is formatted.
     #[must_use]
     pub fn first_members(&self, replica: ReplicaId) -> Members {

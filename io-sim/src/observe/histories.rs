@@ -158,11 +158,11 @@ impl World<'_> {
         }
     }
 
-    /// Whether a founder was formatted in place of its missing file, in a shard that no tenant uses.
+    /// Whether a founder was formatted in place of its missing file, in a shard that serves no tenant.
     fn may_be_refounded(&self, place: Place) -> bool {
         let shard = self.shard_at(place);
         let is_used = shard == DIRECTORY
-            || self.cluster.seen.directory.tenants.iter().any(|it| it.shards.contains(&shard));
+            || self.cluster.seen.directory.tenants.iter().any(|it| it.is_ready && it.shards.contains(&shard));
         let is_founder = !self.processes[place].first_members.is_unknown();
         self.is_running(Operation::Remount) && self.lost.has_wrong_disk(place) && is_founder && !is_used
     }

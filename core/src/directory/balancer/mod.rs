@@ -8,6 +8,7 @@ mod first;
 mod forecast;
 mod leaders;
 mod replicas;
+mod tenants;
 #[cfg(test)]
 mod tests;
 
@@ -124,16 +125,8 @@ pub fn finish(directory: &Directory, observed: &Observed) -> Option<Step> {
     {
         return Some(step);
     }
-    for tenant in directory.tenants.iter().filter(|tenant| !tenant.is_ready) {
-        let has_range = |id| {
-            observed.leader(&directory.shards[id]).is_some_and(|(_, it)| it.ranges_through >= tenant.since)
-        };
-        if tenant.shards.iter().all(has_range) {
-            return step(
-                Change::TenantReady { id: tenant.id },
-                format!("start serving tenant {}", tenant.name),
-            );
-        }
+    if let Some(step) = tenants::next_step(directory, observed) {
+        return Some(step);
     }
     for node in directory.nodes.values().filter(|node| node.state == NodeState::Retiring) {
         if directory.can_remove(node.id, observed) {

@@ -183,6 +183,31 @@ fn h58_two_busy_leaders_are_separated_once_and_a_barred_transfer_waits() {
 }
 
 #[test]
+fn a_shard_serves_its_first_tenant_only_when_most_of_its_nodes_know_that_it_has_begun() {
+    let (mut directory, mut observed) = cluster(&["", "", ""], 2);
+    directory.apply(&Change::Extend).unwrap();
+    let reports = observed.nodes.values_mut().flat_map(|node| &mut node.report.replicas);
+    reports.for_each(|report| report.ranges_through = u64::MAX);
+    let next = |directory: &Directory, observed: &Observed| finish(directory, observed).map(|it| it.action);
+    let serving = |id| Some(Action::Change(Change::TenantReady { id: TenantId(id) }));
+
+    ask(&mut directory, &observed, &tenant(1, 2, false)).unwrap();
+    let record = Change::Established { shard: ShardId(2), through: ReplicaId(2) };
+    assert_eq!(next(&directory, &observed), Some(Action::Change(record.clone())));
+    directory.apply(&record).unwrap();
+
+    for node in [0, 2] {
+        assert_eq!(next(&directory, &observed), None);
+        sighting(&mut observed, node).report.version = directory.version;
+    }
+    assert_eq!(next(&directory, &observed), serving(1));
+    directory.apply(&Change::TenantReady { id: TenantId(1) }).unwrap();
+
+    ask(&mut directory, &observed, &tenant(2, 2, false)).unwrap();
+    assert_eq!(next(&directory, &observed), serving(2));
+}
+
+#[test]
 fn h59_tenants_get_the_emptiest_shards_and_keep_them() {
     let (mut directory, observed) = cluster(&["", "", ""], 5);
     for request in [tenant(1, 2, false), tenant(2, 2, true), tenant(3, 2, false), tenant(3, 2, false)] {
