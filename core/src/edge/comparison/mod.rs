@@ -240,7 +240,10 @@ impl Comparer<'_> {
             Some(mut answer) if job.pass.tasks.is_empty() => {
                 take(&mut answer.items).map(|record| job.on_record(self.env, record))
             }
-            Some(answer) => job.pass.on_answer(&answer.head, answer.items).map(|()| None),
+            Some(answer) => job
+                .pass
+                .on_answer(&answer.head, answer.items)
+                .map(|()| job.pass.is_waiting().then_some(PAUSE)),
         };
 
         let pause = pause.unwrap_or_else(|Malformed| {

@@ -15,6 +15,9 @@ use crate::wire::people::repair::{
 };
 use crate::wire::rooms::Subject;
 
+/// The place in the stack for a task that must not hold up the others.
+const BEFORE_FINISH: usize = 1;
+
 pub(super) enum Request {
     Query(Vec<u8>),
     Command(Vec<u8>),
@@ -53,6 +56,11 @@ pub(super) enum Listing {
     Deletions,
     /// The deletions once more, for their blocks. One that began during the pass may have missed a restored block.
     LatestDeletions,
+    /// The row of a deletion that was at work on the tenant's shard with this index.
+    Running {
+        deleted: Deleted,
+        index: u16,
+    },
     BlocksOf(Deleted),
     /// A copy is read before the first shard, so that a concurrent change never makes it look newer.
     CopiedBlocks,
@@ -132,7 +140,11 @@ impl Pass {
             Task::List {
                 shard,
                 from,
-                listing: Listing::NotedDeletions | Listing::Deletions | Listing::LatestDeletions,
+                listing:
+                    Listing::NotedDeletions
+                    | Listing::Deletions
+                    | Listing::LatestDeletions
+                    | Listing::Running { .. },
             } => ask(*shard, RepairQuery::Rows { table: UserTable::Deletions, from, limit: DELETED_MAX }),
             Task::List { shard, from, .. } => {
                 ask(*shard, RepairQuery::Rows { table: UserTable::Blocks, from, limit: ROWS_MAX })
@@ -145,6 +157,11 @@ impl Pass {
             }
             Task::Commit { shard, command } => (*shard, Request::Command(command.clone())),
         }
+    }
+
+    /// Whether the next request only polls a running deletion.
+    pub(super) fn is_waiting(&self) -> bool {
+        matches!(self.tasks.last(), Some(Task::List { listing: Listing::Running { .. }, .. }))
     }
 
     /// Replaces the last task with those that follow from its answer. After an error the pass must start over.
@@ -228,6 +245,16 @@ impl Pass {
                     self.tasks.extend(rows.iter().map(|row| list_blocks(shard, row)));
                 }
             }
+            Listing::Running { deleted, index } => {
+                let is_same =
+                    |row: &&UserRow| row.person == deleted.person && row.deletion_id == deleted.id.get();
+                if rows.iter().find(is_same).is_some_and(|row| row.running_at == Some(index)) {
+                    self.tasks.push(Task::List { shard, from, listing });
+                } else {
+                    let shard = self.shards[usize::from(index)];
+                    self.tasks.push(Task::Remains { shard, deleted: vec![deleted], place: Vec::new() });
+                }
+            }
             Listing::BlocksOf(deleted) => {
                 self.list_next(shard, next.filter(|key| key.starts_with(&deleted.person)), listing);
                 for row in rows {
@@ -259,10 +286,17 @@ impl Pass {
 
         for (index, &shard) in (0..).zip(&self.shards).filter(|(_, shard)| has_stale_blocks(shard)) {
             if is_searched(&shard) {
-                // A deletion that has yet to reach the shard does more than a repair: it appoints owners and lists rooms.
-                let reached = deletions.iter().filter(|it| it.running_at.is_none_or(|at| at >= index));
-                let deleted = reached.map(UserRow::as_deleted).collect();
+                // A deletion does more than a repair, so it must come first: it appoints owners and lists rooms.
+                let passed = deletions.iter().filter(|it| it.running_at.is_none_or(|at| at > index));
+                let deleted = passed.map(UserRow::as_deleted).collect();
                 self.tasks.push(Task::Remains { shard, deleted, place: Vec::new() });
+
+                // The first shard has a deletion's progress, so its fork loses that together with the removals.
+                for row in deletions.iter().filter(|it| index > 0 && it.running_at == Some(index)) {
+                    let listing = Listing::Running { deleted: row.as_deleted(), index };
+                    let wait = Task::List { shard: self.shards[0], from: row.person.into(), listing };
+                    self.tasks.insert(BEFORE_FINISH, wait);
+                }
             }
 
             self.tasks.extend(deletions.iter().map(|row| list_blocks(shard, row)));
@@ -331,14 +365,43 @@ mod tests {
         pass.tasks.iter().filter_map(of_eve).collect()
     }
 
+    fn running_at(index: Option<u16>) -> Vec<UserRow> {
+        vec![UserRow { running_at: index, ..UserRow::default() }]
+    }
+
+    fn searching(deletions: &[UserRow]) -> Pass {
+        let mut pass = Pass { forked: vec![HOME, COPY], ..Pass::new(TenantId(1), vec![HOME, COPY]) };
+        pass.tasks.push(Task::Finish(ClusterId(7)));
+        pass.search_for(deletions);
+        pass
+    }
+
+    fn searched_shards(pass: &Pass) -> Vec<ShardId> {
+        let of_search = |task: &Task| match task {
+            Task::Remains { shard, deleted, .. } if !deleted.is_empty() => Some(*shard),
+            _ => None,
+        };
+        pass.tasks.iter().filter_map(of_search).collect()
+    }
+
     #[test]
     fn a_shard_is_not_searched_ahead_of_a_running_deletion() {
-        let searches_copy = |running_at| {
-            let mut pass = Pass { forked: vec![COPY], ..Pass::new(TenantId(1), vec![HOME, COPY]) };
-            pass.search_for(&[UserRow { running_at, ..UserRow::default() }]);
-            pass.tasks.iter().any(|it| matches!(it, Task::Remains { deleted, .. } if !deleted.is_empty()))
-        };
-        assert_eq!([Some(0), Some(1), None].map(searches_copy), [false, true, true]);
+        let searched = [Some(0), Some(1), None].map(|index| searched_shards(&searching(&running_at(index))));
+        assert_eq!(searched, [vec![], vec![HOME], vec![HOME, COPY]]);
+    }
+
+    #[test]
+    fn the_shard_of_a_running_deletion_is_searched_once_that_has_left_it() {
+        let mut pass = searching(&running_at(Some(1)));
+        pass.tasks.truncate(BEFORE_FINISH + 1);
+
+        for index in [Some(1), None] {
+            assert!(pass.is_waiting());
+            let Some(Task::List { shard, from, listing }) = pass.tasks.pop() else { panic!("{pass:?}") };
+            pass.on_rows(shard, from, listing, running_at(index), None);
+        }
+        assert!(!pass.is_waiting());
+        assert_eq!(searched_shards(&pass), [COPY]);
     }
 
     #[test]
