@@ -435,8 +435,9 @@ impl World<'_> {
         let is_used =
             (self.users.api.is_some() || self.users.views.is_some()) && self.shard_at(place) >= SHARD;
         if is_used && let Some(view) = self.view_of(place).filter(|view| view.release == STRICT_RELEASE) {
+            let shard = self.shard_at(place).0.into();
             let workloads = self.users.api.iter_mut().flat_map(|api| &mut api.workloads);
-            workloads.for_each(|workload| workload.note_release_3(view.op));
+            workloads.for_each(|workload| workload.note_release_3(shard, view.op, view.commit));
             self.users.views.iter_mut().for_each(|views| views.note_release_3(view.op));
         }
     }

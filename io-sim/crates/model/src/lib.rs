@@ -51,6 +51,7 @@ mod tests;
 mod workload;
 mod writes;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -133,8 +134,10 @@ pub struct Setup {
     /// Earlier scenes may have left rooms in that share.
     has_earlier_rooms: bool,
     has_full_revocations: bool,
-    /// The last op that may be of release 3.
+    /// The last op that may be of release 3, in any shard.
     release_3_through: u64,
+    /// By shard, the last op that it was seen to execute under release 3.
+    release_3_commits: BTreeMap<u64, u64>,
     /// The last login has listed the feature `accounts`, and no replica has shown release 3 since.
     has_accounts: bool,
     /// The limit of one connection that the logins have announced.

@@ -244,9 +244,12 @@ impl Workload {
         self.setup.has_tenant_share = true;
     }
 
-    /// Reports that a shard still ran release 3 when its log had this op.
+    /// Reports that a shard still ran release 3 when its log had `op`, and it had executed `commit`.
     #[doc(hidden)]
-    pub fn note_release_3(&mut self, op: u64) {
+    pub fn note_release_3(&mut self, shard: u64, op: u64, commit: u64) {
+        let known = self.setup.release_3_commits.entry(shard).or_default();
+        *known = commit.max(*known);
+
         self.setup.release_3_through = self.setup.release_3_through.max(op);
         self.setup.has_accounts = false;
     }

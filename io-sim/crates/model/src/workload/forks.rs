@@ -54,6 +54,7 @@ impl Workload {
             }
         }
 
+        self.setup.release_3_commits.entry(fork.shard).and_modify(|last| *last = fork.op.min(*last));
         if fork.is_own {
             let verdict = self.follow_fork(fork, now);
             self.keep_verdict(verdict);

@@ -314,7 +314,8 @@ fn add_entry(room: &mut Room, write: Write<'_>, result: &Value) -> Verdict {
     }
     let content = match call.method {
         "publish" => {
-            let has_group_blocks = result.number("op") > write.setup.release_3_through;
+            let last_early = write.setup.release_3_commits.get(&result.number("shard"));
+            let has_group_blocks = last_early.is_none_or(|last| result.number("op") > *last);
             let ignoring =
                 if has_group_blocks { write.tenant.people.ignoring(room, call) } else { Vec::new() };
             messages::publish(room, &ignoring, call, seq, time)
