@@ -11,7 +11,7 @@ use crate::matrix::state::RoomState;
 use crate::outbound::{levels, removed_files};
 use crate::output::Report;
 use crate::owed::redactions;
-use crate::recovery::{events, returned, unmatched};
+use crate::recovery::{events, returned, unmatched, unplaced};
 
 pub(super) async fn follow(cx: &Context, tombstone: &Event) -> Result {
     let Some(room) = tombstone.content()["replacement_room"].as_str() else { return Ok(()) };
@@ -51,8 +51,8 @@ async fn report_hidden_history(cx: &Context, room: &str) -> Result {
 /// Maps an event that the rebuild could not read, and repeats the removals that have missed it. Returns false for a stray.
 async fn match_late(cx: &Context, event: &Event) -> Result<bool> {
     if !returned::is_returned(cx, event) {
-        if !cx.names.is_ours(&event.sender) && unmatched::recognize(cx, event).await? {
-            cx.mark_seen(&event.id);
+        if !cx.names.is_ours(&event.sender) {
+            match_foreign(cx, event).await?;
         }
         return Ok(true);
     }
@@ -65,6 +65,18 @@ async fn match_late(cx: &Context, event: &Event) -> Result<bool> {
     // An ending link sends nothing more, so a due entry gets no other copy.
     let is_ending = cx.record().ending.is_some();
     Ok(cx.has_seen(&event.id) || (is_ending && events::is_intact_copy(cx, event).await?))
+}
+
+/// Maps a Matrix user's event, or lists it by sender if its entry may have expired before the rebuild.
+async fn match_foreign(cx: &Context, event: &Event) -> Result {
+    let may_have_expired = event.is_content() && event.time() <= cx.record().recovery.expired_until;
+    if unmatched::recognize(cx, event).await? {
+        cx.mark_seen(&event.id);
+    } else if may_have_expired && !cx.has_seen(&event.id) {
+        unplaced::note_late(cx, event).await?;
+        cx.mark_seen(&event.id);
+    }
+    Ok(())
 }
 
 async fn is_stray(cx: &Context, room: &ReplacedRoom, event: &Event) -> Result<bool> {

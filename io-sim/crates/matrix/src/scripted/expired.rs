@@ -38,6 +38,13 @@ pub(super) fn the_rebuild_has_ended(script: &mut Script, _: &mut dyn Network) ->
     script.run.host.link_records().values().any(|it| it["recovery"]["expired_until"].as_u64() > Some(0))
 }
 
+pub(super) fn the_sender_is_deleted(script: &mut Script, _: &mut dyn Network) -> bool {
+    script.run.ledger.obstacles.deleted_matrix_user = Some(SENDER);
+    let deletion = json!({"user": SENDER, "erase": true});
+    script.run.backend.call(script.run.ledger.now, None, "user_delete", deletion);
+    true
+}
+
 fn late_messages(script: &Script) -> impl Iterator<Item = &Event> {
     script.run.homeserver.rooms.events.iter().filter(|it| it.is_late)
 }
@@ -63,13 +70,6 @@ fn they_are_listed_for_later_deletions() {
 
 #[test]
 fn they_are_redacted_if_their_sender_has_been_deleted() {
-    fn the_sender_is_deleted(script: &mut Script, _: &mut dyn Network) -> bool {
-        script.run.ledger.obstacles.deleted_matrix_user = Some(SENDER);
-        let deletion = json!({"user": SENDER, "erase": true});
-        script.run.backend.call(script.run.ledger.now, None, "user_delete", deletion);
-        true
-    }
-
     fn the_first_message_is_redacted(script: &mut Script, _: &mut dyn Network) -> bool {
         script.run.homeserver.rooms.events.iter().any(|it| it.sender == SENDER && !it.is_visible())
     }

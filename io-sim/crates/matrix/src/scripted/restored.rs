@@ -4,7 +4,7 @@ use io_sim::application::{Application, Network, OlderStore, number};
 use serde_json::{Value, json};
 
 use super::endings::the_room_is_deleted;
-use super::expired::earlier_entries_expire;
+use super::expired::{earlier_entries_expire, the_sender_is_deleted};
 use super::gaps::{searches_time_out, the_gap_can_be_filled};
 use super::{
     SENDER, Script, Step, a_kick_needs_the_level, check, last_message_has_crossed, sender_joins_and_writes,
@@ -209,6 +209,11 @@ fn the_bot_is_invited(script: &mut Script, _: &mut dyn Network) -> bool {
     true
 }
 
+fn message_of_sender(script: &Script) -> &Event {
+    let mut events = script.run.homeserver.rooms.events.iter();
+    events.find(|it| it.sender == SENDER && it.kind == MESSAGE).expect("they have written")
+}
+
 /// After these, the rebuild has ended without the replaced room, which has a message from each side.
 const REPLACED_ROOM_IS_SKIPPED: &[Step] = &[
     sender_joins_and_writes,
@@ -237,12 +242,33 @@ fn an_event_in_a_replaced_room_that_the_rebuild_cannot_read_stays_until_its_eras
 }
 
 #[test]
-fn erasures_reach_the_events_of_both_sides_once_the_bot_is_back_in_a_replaced_room() {
-    fn message_of_sender(script: &Script) -> &Event {
-        let mut events = script.run.homeserver.rooms.events.iter();
-        events.find(|it| it.sender == SENDER && it.kind == MESSAGE).expect("they have written")
+fn a_deletion_reaches_an_expired_message_once_the_bot_is_back_in_a_replaced_room() {
+    fn the_message_is_redacted(script: &mut Script, _: &mut dyn Network) -> bool {
+        !message_of_sender(script).is_visible()
     }
 
+    const STEPS: &[Step] = &[
+        sender_joins_and_writes,
+        last_message_has_crossed,
+        a_chat_user_writes,
+        events_have_crossed::<1>,
+        the_room_is_upgraded,
+        time_passes,
+        earlier_entries_expire,
+        time_passes,
+        the_bot_is_kicked,
+        the_database_is_lost,
+        the_rebuild_has_skipped_a_room,
+        the_bot_is_invited,
+        time_passes,
+        the_sender_is_deleted,
+        the_message_is_redacted,
+    ];
+    check(|seed, _| Box::new(Script::with_retention(seed, STEPS, true)));
+}
+
+#[test]
+fn erasures_reach_the_events_of_both_sides_once_the_bot_is_back_in_a_replaced_room() {
     fn the_senders_entry_is_erased(script: &mut Script, _: &mut dyn Network) -> bool {
         let mut entries = script.run.backend.logs[LOBBY].values();
         let entry =
