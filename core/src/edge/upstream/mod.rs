@@ -115,7 +115,7 @@ impl Upstream {
         upstream.feed.follow_first_to_answer(replicas[0]);
         if let Some(map) = env.routing.map() {
             upstream.support.assume(map);
-            upstream.session.set_regions(map);
+            upstream.session.set_regions(map, env.now.mono);
         }
         upstream
     }
@@ -205,7 +205,7 @@ impl Upstream {
         if map.is_complete {
             self.support.assume(map);
         }
-        self.session.set_regions(map);
+        self.session.set_regions(map, env.now.mono);
         let known = old.and_then(|old| old.replicas.get(&self.id));
         if let Some(replicas) = map.replicas.get(&self.id).filter(|replicas| Some(*replicas) != known) {
             self.session.on_placement(replicas, env.now.mono);

@@ -27,7 +27,6 @@ use crate::edge::env::Env;
 use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::{Draft, Pool, SharedBuffer};
 use crate::shard::batching;
-use crate::shard::map::ShardMap;
 use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, ReplicaId, ShardId};
 use crate::wire::chat::{COMMANDS_MAX, OUTCOME};
 use crate::wire::codec::Reader;
@@ -234,13 +233,6 @@ impl Session {
 
     pub(crate) fn replicas(&self) -> &[ReplicaId] {
         &self.replicas
-    }
-
-    /// Adopts the map's mirrors and members, as further copies to ping.
-    pub(super) fn set_regions(&mut self, map: &ShardMap) {
-        self.mirrors = map.mirrors.get(&self.shard).cloned().unwrap_or_default();
-        let placed = map.replicas.get(&self.shard).filter(|_| !self.mirrors.is_empty());
-        self.placed = placed.cloned().unwrap_or_default();
     }
 
     /// The members, and then the other copies.

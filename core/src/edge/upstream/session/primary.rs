@@ -5,6 +5,7 @@ use core::time::Duration;
 use super::{Search, Session};
 use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::Pool;
+use crate::shard::map::ShardMap;
 use crate::shard::membership::Members;
 use crate::types::{Address, Instant, ReplicaId};
 use crate::wire::flags::ping_client::{ROUTINE, SEARCHING};
@@ -86,6 +87,22 @@ impl Session {
             self.primary = self.replicas[0];
             self.begin_search(now);
         }
+    }
+
+    /// Adopts the map's mirrors and members, as further copies to ping.
+    pub(crate) fn set_regions(&mut self, map: &ShardMap, now: Instant) {
+        let mirrors = map.mirrors.get(&self.shard).cloned().unwrap_or_default();
+        let mut placed = map.replicas.get(&self.shard).cloned().unwrap_or_default();
+        if mirrors.is_empty() {
+            // The reported members may be those of the region that has gone.
+            if !self.mirrors.is_empty() && !placed.is_empty() {
+                self.on_placement(&placed, now);
+            }
+            placed.clear();
+        }
+
+        self.mirrors = mirrors;
+        self.placed = placed;
     }
 
     /// Adopts configured replicas if one of them is new, until a replica reports the members again.
@@ -177,7 +194,6 @@ mod tests {
     use super::*;
     use crate::edge::config::EdgeLimits;
     use crate::edge::env::Env;
-    use crate::shard::map::ShardMap;
 
     #[test]
     fn a_late_list_of_the_old_members_leaves_the_new_ones_in_reach_after_a_switch() {
@@ -196,9 +212,13 @@ mod tests {
 
         let mut session = Session::new(&env, shard, &env.config.replicas);
         session.on_members(&old_members(1), now);
-        session.set_regions(&map);
+        session.set_regions(&map, now);
         session.on_placement(&map.replicas[&shard], now);
         session.on_members(&old_members(2), now);
         assert_eq!(Vec::from_iter(session.copies()), Vec::from_iter((0..6).map(ReplicaId)));
+
+        map.mirrors.clear();
+        session.set_regions(&map, now);
+        assert_eq!(Vec::from_iter(session.copies()), map.replicas[&shard]);
     }
 }
