@@ -26,7 +26,7 @@ pub enum Location {
     InPlace {
         node: String,
     },
-    /// A data file that is copied first, because it is in a lost region or belongs to another shard.
+    /// A data file that is copied first, because it is in a lost region, belongs to another shard, or is due for deletion.
     Remote {
         node: String,
         file: String,
@@ -113,7 +113,10 @@ impl Situation<'_> {
 
             let can_host = planner
                 .is_none_or(|planner| directory.node_named(&node).is_some_and(|it| planner.can_host(it.id)));
-            let location = if can_host && of == lost {
+            // Its node has missed the replica's removal, and deletes the file when it gets the recovered directory.
+            let is_dropped =
+                !is_abandoned && self.log.dropped().iter().any(|(_, key)| *key == (of, survivor.replica));
+            let location = if can_host && of == lost && !is_dropped {
                 Location::InPlace { node }
             } else {
                 Location::Remote { node, file }

@@ -1,24 +1,28 @@
-//! The recovery of a cluster without a directory, which no simulation run has.
+//! The recoveries that no simulation run has: of a cluster without a directory, and from a removed replica.
 
 use alloc::vec;
 use core::convert::Infallible;
 
 use super::*;
 use crate::directory::commands::{KnownMembers, NodeAnswer};
+use crate::directory::testing::{log_with, node};
+use crate::directory::{Change, NodeId};
 use crate::shard::map::FIRST_SHARD;
 
-/// Nodes without files, and perhaps a backup.
-struct Wiped(Option<Survivor>);
+struct Copies {
+    files: Vec<StoredFile>,
+    backup: Option<Survivor>,
+}
 
-impl Inquiry for Wiped {
+impl Inquiry for Copies {
     type Error = Infallible;
 
     fn files(&mut self, _: ShardId) -> Result<Vec<StoredFile>, Infallible> {
-        Ok(Vec::new())
+        Ok(self.files.clone())
     }
 
     fn backup(&mut self, _: ShardId) -> Result<Option<Survivor>, Infallible> {
-        Ok(self.0)
+        Ok(self.backup)
     }
 
     fn single_shard_forks(&mut self) -> Vec<ForkPlan> {
@@ -36,7 +40,7 @@ impl Inquiry for Wiped {
     fn show(&mut self, _: Finding<'_>) {}
 }
 
-/// Of three voters and a standby, only `n1` answers.
+/// Of three voters and a standby, only `n1` answers, and it has no file.
 fn plan(version: &str, backup: Option<Survivor>, empty: &[ShardId]) -> Result<RecoveryPlan, Refusal> {
     let silent =
         |id: u16| NodeAnswer { name: format!("n{id}"), replica_id: Some(id), ..NodeAnswer::default() };
@@ -52,7 +56,9 @@ fn plan(version: &str, backup: Option<Survivor>, empty: &[ShardId]) -> Result<Re
         saved_directory: None,
         next_replica: ReplicaId(4),
     };
-    situation.plan(&mut Wiped(backup)).map_err(|PlanError::Refused(objection)| objection.into())
+    situation
+        .plan(&mut Copies { files: Vec::new(), backup })
+        .map_err(|PlanError::Refused(objection)| objection.into())
 }
 
 #[test]
@@ -82,4 +88,34 @@ fn a_backup_without_entries_is_no_copy() {
 fn an_empty_restart_is_refused_while_a_node_cannot_follow_it() {
     let refusal = plan("0.1.2", None, &[FIRST_SHARD]).unwrap_err();
     assert_eq!(refusal.cause, "version 0.1.2 cannot recover shard 1 in this way: upgrade node n1 first");
+}
+
+#[test]
+fn the_file_of_a_removed_replica_is_copied_before_its_node_can_delete_it() {
+    let shard = FIRST_SHARD;
+    let replica = ReplicaId(0);
+    let changes = [
+        Change::SetNode { node: node(3, "") },
+        Change::Move { shard, replica, to: NodeId(3) },
+        Change::Drop { shard, replica },
+    ];
+
+    let location_after = |count: usize| {
+        let situation = Situation {
+            cluster: ClusterId(1),
+            log: &log_with(&changes[..count]),
+            survey: &Survey { nodes: Vec::new() },
+            lost: &[shard],
+            empty: &[],
+            reclaim: None,
+            saved_directory: None,
+            next_replica: ReplicaId(4),
+        };
+        let survivor = Ok(Survivor { replica, head: 1, ..Survivor::default() });
+        let file = StoredFile { node: "n0".into(), file: "old".into(), is_abandoned: false, survivor };
+        let Ok(best) = situation.best_copy(&mut Copies { files: vec![file], backup: None }, None, shard);
+        best.unwrap().location
+    };
+    assert_eq!(location_after(2), Location::InPlace { node: "n0".into() });
+    assert_eq!(location_after(3), Location::Remote { node: "n0".into(), file: "old".into() });
 }
