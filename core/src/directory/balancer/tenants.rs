@@ -1,6 +1,6 @@
 //! When a new tenant begins to be served.
 //!
-//! Invariant: before a shard serves its first tenant, a majority of its nodes has the record that it has begun.
+//! Invariant: before a shard serves its first tenant, a majority of its voters has the record that it has begun.
 //! Nodes that lose their volumes would otherwise found the shard again, and serve the tenant from empty files.
 
 use alloc::format;
@@ -44,9 +44,12 @@ fn record_beginning(directory: &Directory, shard: &ShardEntry) -> Option<Step> {
     })
 }
 
-/// Whether most nodes of a shard have this version of the directory. A node begins to store a version before it reports it.
+/// Whether the nodes of most voters have this version of the directory. A node begins to store a version before it
+/// reports it.
 fn has_current_majority(directory: &Directory, observed: &Observed, shard: &ShardEntry) -> bool {
-    let sightings = shard.replicas.iter().filter_map(|placed| observed.live(placed.node));
+    let Some((_, leader)) = observed.leader(shard) else { return false };
+    let voters = shard.replicas.iter().filter(|placed| leader.voters.contains(&placed.id));
+    let sightings = voters.filter_map(|placed| observed.live(placed.node));
     let current = sightings.filter(|sighting| sighting.report.version >= directory.version).count();
-    2 * current > shard.replicas.len()
+    2 * current > leader.voters.len()
 }

@@ -208,6 +208,23 @@ fn a_shard_serves_its_first_tenant_only_when_most_of_its_nodes_know_that_it_has_
 }
 
 #[test]
+fn a_shard_that_was_recovered_onto_one_node_serves_its_first_tenant() {
+    let (mut directory, mut observed) = cluster(&["", "", ""], 1);
+    directory.apply(&Change::Extend).unwrap();
+    ask(&mut directory, &observed, &tenant(1, 1, false)).unwrap();
+
+    let survivor = &mut sighting(&mut observed, 0).report;
+    survivor.version = directory.version;
+    for report in &mut survivor.replicas {
+        report.voters.truncate(1);
+        report.ranges_through = directory.version;
+    }
+
+    let serving = Action::Change(Change::TenantReady { id: TenantId(1) });
+    assert_eq!(finish(&directory, &observed).map(|step| step.action), Some(serving));
+}
+
+#[test]
 fn h59_tenants_get_the_emptiest_shards_and_keep_them() {
     let (mut directory, observed) = cluster(&["", "", ""], 5);
     for request in [tenant(1, 2, false), tenant(2, 2, true), tenant(3, 2, false), tenant(3, 2, false)] {
