@@ -149,7 +149,7 @@ fn a_page_decides_on_the_first_unread_reply_of_an_earlier_thread() {
         let mut state = TimelineState::new("a", TimelineOptions::default(), "bob");
         state.set_features(&["attention".into()]);
         state.reset(page);
-        state.on_event(Event::Output(&Output::Inbox("a".into(), Some(parse(json!({"head": 5}))))));
+        state.is_member = Some(true);
 
         let mut reply = message(6);
         reply["parent"] = json!(5);

@@ -673,7 +673,6 @@ fn succeed(old: Arc<Message>, new: Message) -> Arc<Message> {
     if *old == new { old } else { new.into() }
 }
 
-/// Whether the entry of a member's change may concern this user.
 /// Returns false if the parent must be read again.
 fn count_unread_reply(parent: &mut Message) -> bool {
     // A thread that began before shard release 3 never has unread replies, and only a page shows that.
@@ -685,6 +684,7 @@ fn count_unread_reply(parent: &mut Message) -> bool {
     true
 }
 
+/// Whether the entry of a member's change may concern this user.
 fn is_about(entry: &Entry, user: &str) -> bool {
     #[derive(Deserialize)]
     struct Change {
