@@ -76,9 +76,12 @@ impl Situation<'_> {
                 let choice = choices.iter().find(|it| it.shard == split.from);
                 let Some(source) = choice.and_then(|it| it.source.as_ref()) else { continue };
 
-                if matches!(source.location, Location::InPlace { .. })
-                    && directory.predates(&source.survivor, &split)
-                {
+                let ends_original = match source.location {
+                    Location::InPlace { .. } => true,
+                    Location::Remote { .. } => self.is_dropped(source.of, source.survivor.replica),
+                    Location::Backup => false,
+                };
+                if ends_original && directory.predates(&source.survivor, &split) {
                     return Err(Objection::OtherSide { source: split.from, other });
                 }
             }

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::{Finding, Inquiry, Situation};
 use crate::directory::RecoveryPlanner;
 use crate::shard::lineage::Survivor;
-use crate::types::ShardId;
+use crate::types::{ReplicaId, ShardId};
 
 /// A data file, as its node describes it.
 #[derive(Clone, Debug)]
@@ -85,6 +85,11 @@ impl Situation<'_> {
         Ok(None)
     }
 
+    /// Whether a node has missed a replica's removal, and so deletes its file when it gets the recovered directory.
+    pub(super) fn is_dropped(&self, shard: ShardId, replica: ReplicaId) -> bool {
+        self.log.dropped().iter().any(|(_, key)| *key == (shard, replica))
+    }
+
     /// The copies of the shard `of`, as sources of the shard `lost`. It shows those that cannot be used.
     fn candidates<I: Inquiry>(
         &self,
@@ -113,9 +118,7 @@ impl Situation<'_> {
 
             let can_host = planner
                 .is_none_or(|planner| directory.node_named(&node).is_some_and(|it| planner.can_host(it.id)));
-            // Its node has missed the replica's removal, and deletes the file when it gets the recovered directory.
-            let is_dropped =
-                !is_abandoned && self.log.dropped().iter().any(|(_, key)| *key == (of, survivor.replica));
+            let is_dropped = !is_abandoned && self.is_dropped(of, survivor.replica);
             let location = if can_host && of == lost && !is_dropped {
                 Location::InPlace { node }
             } else {

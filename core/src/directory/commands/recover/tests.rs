@@ -6,8 +6,9 @@ use core::convert::Infallible;
 use super::*;
 use crate::directory::commands::{KnownMembers, NodeAnswer};
 use crate::directory::testing::{log_with, node};
-use crate::directory::{Change, NodeId};
+use crate::directory::{Change, NodeId, SplitChange};
 use crate::shard::map::FIRST_SHARD;
+use crate::types::TenantId;
 
 struct Copies {
     files: Vec<StoredFile>,
@@ -90,32 +91,65 @@ fn an_empty_restart_is_refused_while_a_node_cannot_follow_it() {
     assert_eq!(refusal.cause, "version 0.1.2 cannot recover shard 1 in this way: upgrade node n1 first");
 }
 
-#[test]
-fn the_file_of_a_removed_replica_is_copied_before_its_node_can_delete_it() {
+/// They move the first replica of the first shard away from `n0`.
+fn replacement() -> Vec<Change> {
     let shard = FIRST_SHARD;
     let replica = ReplicaId(0);
-    let changes = [
+    vec![
         Change::SetNode { node: node(3, "") },
         Change::Move { shard, replica, to: NodeId(3) },
         Change::Drop { shard, replica },
+    ]
+}
+
+/// Where the first shard continues from after these changes, if only `n0` has a file.
+fn source_after(changes: &[Change]) -> Result<Location, Objection> {
+    let shard = FIRST_SHARD;
+    let situation = Situation {
+        cluster: ClusterId(1),
+        log: &log_with(changes),
+        survey: &Survey { nodes: Vec::new() },
+        lost: &[shard],
+        empty: &[],
+        reclaim: None,
+        saved_directory: None,
+        next_replica: ReplicaId(4),
+    };
+    let survivor = Ok(Survivor { replica: ReplicaId(0), head: 1, ..Survivor::default() });
+    let file = StoredFile { node: "n0".into(), file: "old".into(), is_abandoned: false, survivor };
+
+    let Ok(source) = situation.best_copy(&mut Copies { files: vec![file], backup: None }, None, shard);
+    let location = source.as_ref().unwrap().location.clone();
+    situation.check_other_sides(&[Choice { shard, source }]).map(|()| location)
+}
+
+#[test]
+fn the_file_of_a_removed_replica_is_copied_before_its_node_can_delete_it() {
+    let changes = replacement();
+    assert_eq!(source_after(&changes[..2]).ok(), Some(Location::InPlace { node: "n0".into() }));
+    assert_eq!(source_after(&changes).ok(), Some(Location::Remote { node: "n0".into(), file: "old".into() }));
+}
+
+#[test]
+fn the_file_of_a_removed_replica_is_not_used_for_one_side_of_a_later_split() {
+    let tenant = TenantId(1);
+    let from = FIRST_SHARD;
+    let nodes = (1..4).map(NodeId).collect();
+    let split = [
+        SplitChange::Begin { tenant, from, span: (0, 9), is_dedicated: false, nodes },
+        SplitChange::Fence { config: 1, view: 1 },
+        SplitChange::Decide { op: 9 },
+        SplitChange::End,
     ];
 
-    let location_after = |count: usize| {
-        let situation = Situation {
-            cluster: ClusterId(1),
-            log: &log_with(&changes[..count]),
-            survey: &Survey { nodes: Vec::new() },
-            lost: &[shard],
-            empty: &[],
-            reclaim: None,
-            saved_directory: None,
-            next_replica: ReplicaId(4),
-        };
-        let survivor = Ok(Survivor { replica, head: 1, ..Survivor::default() });
-        let file = StoredFile { node: "n0".into(), file: "old".into(), is_abandoned: false, survivor };
-        let Ok(best) = situation.best_copy(&mut Copies { files: vec![file], backup: None }, None, shard);
-        best.unwrap().location
-    };
-    assert_eq!(location_after(2), Location::InPlace { node: "n0".into() });
-    assert_eq!(location_after(3), Location::Remote { node: "n0".into(), file: "old".into() });
+    let mut changes = replacement();
+    changes.push(Change::AddTenant {
+        id: tenant,
+        name: "acme".into(),
+        shards: [from].into(),
+        is_dedicated: false,
+    });
+    changes.push(Change::TenantReady { id: tenant });
+    changes.extend(split.map(|change| Change::Split { change }));
+    assert!(matches!(source_after(&changes), Err(Objection::OtherSide { other: ShardId(2), .. })));
 }
