@@ -90,6 +90,13 @@ impl Deletions {
         self.jobs.iter().map(|job| job.state.id.get()).min()
     }
 
+    /// Gives up the deletions of a first shard that has forked. Their places may be past removals that it has lost.
+    pub(crate) fn on_fork(&mut self, home: ShardId, now: Instant) {
+        while self.take(&|job| job.home == home).is_some() {
+            self.list_at(home, now.after(LIST_PAUSE));
+        }
+    }
+
     #[inline(never)]
     fn list_at(&mut self, shard: ShardId, at: Instant) {
         match self.lists.iter_mut().find(|(listed, _)| *listed == shard) {
@@ -505,5 +512,36 @@ impl Deleter<'_> {
             (_, Some(ErrorCode::Overloaded)) => self.keep(job, Stage::Waiting, PAUSE),
             (_, Some(_)) => self.leave(&job),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_fork_of_its_first_shard_ends_a_job() {
+        let home = ShardId(1);
+        let job = Job {
+            home,
+            tenant: TenantId(1),
+            user: "ada".into(),
+            state: Deletion::default(),
+            kept: String::new(),
+            listed: Vec::new(),
+            completes: None,
+            shard_begun_in: None,
+            stage: Stage::Waiting,
+            number: 0,
+            due: Instant(0),
+        };
+        let mut all = Deletions { jobs: [job].into(), ..Deletions::default() };
+
+        all.on_fork(ShardId(2), Instant(0));
+        assert_eq!((all.jobs.len(), all.lists.len()), (1, 0));
+
+        all.on_fork(home, Instant(0));
+        assert!(all.jobs.is_empty());
+        assert_eq!(all.lists, [(home, Instant(0).after(LIST_PAUSE))]);
     }
 }

@@ -246,9 +246,9 @@ impl Pass {
                 }
             }
             Listing::Running { deleted, index } => {
-                let is_same =
-                    |row: &&UserRow| row.person == deleted.person && row.deletion_id == deleted.id.get();
-                if rows.iter().find(is_same).is_some_and(|row| row.running_at == Some(index)) {
+                // A call that asks for more starts the deletion again, under a new id.
+                let row = rows.iter().find(|row| row.person == deleted.person);
+                if row.and_then(|row| row.running_at).is_some_and(|at| at <= index) {
                     self.tasks.push(Task::List { shard, from, listing });
                 } else {
                     let shard = self.shards[usize::from(index)];
@@ -395,7 +395,7 @@ mod tests {
         let mut pass = searching(&running_at(Some(1)));
         pass.tasks.truncate(BEFORE_FINISH + 1);
 
-        for index in [Some(1), None] {
+        for index in [Some(1), Some(0), None] {
             assert!(pass.is_waiting());
             let Some(Task::List { shard, from, listing }) = pass.tasks.pop() else { panic!("{pass:?}") };
             pass.on_rows(shard, from, listing, running_at(index), None);

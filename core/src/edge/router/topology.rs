@@ -88,7 +88,10 @@ impl Edge {
         for connection in self.connections.select(&|client| client.user().is_some_and(is_concerned)) {
             self.end_at_fork(connection, seen);
         }
-        forked.into_iter().for_each(|shard| self.shards.forget(&self.env, &self.rooms, shard));
+        for shard in forked {
+            self.shards.forget(&self.env, &self.rooms, shard);
+            self.deletions.on_fork(shard, now.mono);
+        }
         self.place_webhooks();
     }
 
