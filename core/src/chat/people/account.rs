@@ -103,7 +103,7 @@ impl Walk<'_, '_> {
     fn run(&mut self, blocks: &mut dyn Blocks) -> Result<(), Unanswered> {
         let source = &mut Source::new(blocks);
         while match self.at.phase {
-            0 => self.profile(source) && self.delayed_files(source),
+            0 => self.profile(source) && self.delayed_files(source) && self.early_blocks(source),
             1 => self.memberships(source),
             2 => self.blocks(source),
             _ => false,
@@ -149,6 +149,17 @@ impl Walk<'_, '_> {
             && self.mode.is_some()
             && self.chat.has_unused_uploads(source, self.person.tenant, self.person.user);
         !(has_files || has_uploads) || self.put(&AccountItem::Texts(""))
+    }
+
+    /// A deletion ends the user's blocks before it leaves any room. A comparison may end them too, and finds a pair's
+    /// direct room only while the blocker is a member.
+    fn early_blocks(&mut self, source: &mut Source<'_>) -> bool {
+        if self.search == Search::Export || self.mode.is_none() {
+            return true;
+        }
+
+        let before = self.page.count;
+        self.blocks(source) && self.page.count == before
     }
 
     fn memberships(&mut self, source: &mut Source<'_>) -> bool {

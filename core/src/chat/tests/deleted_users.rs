@@ -194,6 +194,25 @@ fn a_noted_search_covers_a_repeat_whose_time_a_further_fork_has_changed() {
 }
 
 #[test]
+fn a_deletion_leaves_no_room_until_the_users_blocks_have_ended() {
+    let shard = &mut Harness::of_release(RELEASE);
+    create_vault(shard, Settings::default());
+    block_eve(shard);
+
+    let page = first_page(shard, 30, 30);
+    let items = &mut Reader::new(&page[ANSWER_HEAD..]);
+    assert_eq!(Place::decode(items).unwrap(), Place::start_of(1));
+    assert!(matches!(AccountItem::decode(items), Ok(AccountItem::Block { user: "eve", .. })));
+    assert!(AccountItem::decode(items).is_err());
+
+    let end = PersonChange::Block { user: "eve", is_on: false, stamp: 31 };
+    assert_eq!(shard.run_from_disk(&encode(Action::Person(USER, end), None)).error, None);
+    let page = first_page(shard, 30, 30);
+    let items = &mut Reader::new(&page[ANSWER_HEAD + size_of::<Place>()..]);
+    assert!(matches!(AccountItem::decode(items), Ok(AccountItem::Room { room: VAULT, .. })));
+}
+
+#[test]
 fn the_owner_leaves_an_immutable_room_that_has_the_name_of_a_vault() {
     let shard = &mut Harness::of_release(RELEASE);
     create_vault(shard, Settings { is_immutable: true, ..Settings::default() });
