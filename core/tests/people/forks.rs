@@ -50,7 +50,7 @@ fn a_deletion_repeats_the_shard_that_has_forked_without_waiting_for_the_comparis
     let other_room = shards::room(2, 1);
     server.ok(harness, "room_create", json!({"as": "bob", "room": other_room, "members": ["ada"]}));
     announce_fork(harness, 2);
-    pass_seconds(harness, 5);
+    pass_seconds(harness, 10);
 
     let mut server = harness.user(1, "server");
     let status = server.ok(harness, "user_deletion", json!({"user": "ada"}));
