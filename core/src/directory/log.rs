@@ -90,7 +90,10 @@ impl DirectoryLog {
         self.bytes.len() as u64
     }
 
-    pub(super) fn dropped(&self) -> &[Dropped] {
+    /// The dropped replicas whose files may be left, with their nodes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn dropped(&self) -> &[Dropped] {
         &self.dropped
     }
 

@@ -315,7 +315,7 @@ pub enum Change {
     Split {
         change: SplitChange,
     },
-    /// Each node replaces its log with a [`Self::Snapshot`]. These nodes have deleted the files of all dropped replicas.
+    /// Each node replaces its log with a [`Self::Snapshot`]. These nodes have learned of all dropped replicas.
     Compact {
         nodes: Vec<NodeId>,
     },

@@ -1,15 +1,18 @@
 //! Directories and reports for tests.
 
-use alloc::format;
+use alloc::vec::Vec;
+use alloc::{format, vec};
 use core::time::Duration;
 
+use super::agent::{Agent, AgentConfig};
 use super::*;
+use crate::pool::{Class, Pool};
 use crate::shard::limits::Limits;
 use crate::shard::lineage::Survivor;
-use crate::shard::map::DIRECTORY;
+use crate::shard::map::{DIRECTORY, FIRST_SHARD};
 use crate::store::layout::Layout;
 use crate::store::superblock::ShardConfig;
-use crate::types::{ClusterId, ReplicaId, ShardId, TenantId};
+use crate::types::{ClusterId, Now, ReplicaId, ShardId, TenantId};
 
 pub(super) fn sizes() -> Sizes {
     let layout = Layout { wal_slots: 32, slot_sectors: 2, block_sectors: 1, blocks_max: 4096, grid_step: 16 };
@@ -112,4 +115,52 @@ pub(crate) fn directory_recovery(generation: u64) -> Change {
     let planned =
         Recovery::plan(log.directory(), &Observed::default(), (DIRECTORY, ClusterId(77)), source, 1);
     Change::Recover { recovery: Recovery { generation, ..planned.unwrap() } }
+}
+
+/// The agent of a node that has cached these changes.
+pub(crate) fn agent(node: u16, changes: &[Change]) -> Agent {
+    let config = AgentConfig {
+        cluster: ClusterId(1),
+        address: NodeId(node).address(),
+        nodes: Vec::new(),
+        tenants: Vec::new(),
+        shards: Some(1),
+        sizes: sizes(),
+        directory_sizes: sizes(),
+        first: None,
+        memory_mib: u64::MAX,
+        chunk: 4096,
+    };
+    Agent::new(config, log_with(changes), Pool::new(&[Class { size: 8192, count: 64 }]), Now::default())
+}
+
+/// They move the first replica of the first shard from `n0` to `n3`.
+pub(crate) fn replacement() -> Vec<Change> {
+    let shard = FIRST_SHARD;
+    let replica = ReplicaId(0);
+    vec![
+        Change::SetNode { node: node(3, "") },
+        Change::Move { shard, replica, to: NodeId(3) },
+        Change::Drop { shard, replica },
+    ]
+}
+
+/// After [`replacement`], they split a new tenant between the first shard and a second one on the same nodes.
+pub(crate) fn split() -> Vec<Change> {
+    let tenant = TenantId(1);
+    let from = FIRST_SHARD;
+    let nodes = (1..4).map(NodeId).collect();
+    let steps = [
+        SplitChange::Begin { tenant, from, span: (0, 9), is_dedicated: false, nodes },
+        SplitChange::Fence { config: 1, view: 1 },
+        SplitChange::Decide { op: 9 },
+        SplitChange::End,
+    ];
+
+    let mut changes = vec![
+        Change::AddTenant { id: tenant, name: "acme".into(), shards: [from].into(), is_dedicated: false },
+        Change::TenantReady { id: tenant },
+    ];
+    changes.extend(steps.map(|change| Change::Split { change }));
+    changes
 }

@@ -37,6 +37,7 @@ pub(crate) struct Seen {
     /// Since when no frame passes between the regions.
     pub(crate) separated_at: Option<Instant>,
     messages: BTreeSet<NodeMessage>,
+    pub(crate) drops: super::drops::Drops,
     /// The blocked user and the stamp of each block that a tenant had when one of its shards forked.
     pub(crate) blocks_before_fork: BTreeSet<(TenantId, (String, u64))>,
     /// The new shards of all splits, also of cancelled ones.
@@ -179,6 +180,7 @@ impl World<'_> {
             Some(7) => NodeMessage::Refetch,
             Some(8) => NodeMessage::Disk,
             Some(12 | 13) => NodeMessage::RollCall,
+            Some(14 | 15) => NodeMessage::LeaderQuery,
             Some(tag) => panic!("the coverage of agents' messages lacks the type {tag}"),
         };
         if self.cluster.seen.messages.insert(message) {

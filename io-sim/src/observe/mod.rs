@@ -7,6 +7,7 @@ mod blocks;
 pub mod conclusions;
 pub(crate) mod directory;
 pub(crate) mod disk_audit;
+pub(crate) mod drops;
 pub(crate) mod durability;
 pub mod global;
 #[doc(hidden)]

@@ -145,6 +145,7 @@ pub enum NodeMessage {
     Refetch,
     Disk,
     RollCall,
+    LeaderQuery,
 }
 
 /// What a client did or learned.
@@ -377,6 +378,12 @@ pub enum Record {
     InHistory(usize, Box<Record>),
     #[doc(hidden)]
     Concluded(Conclusion),
+    /// A node has deleted a dropped replica's file, and the shard has had no leader since the node stored the drop.
+    #[doc(hidden)]
+    DeletedWithoutLeader {
+        node: NodeId,
+        shard: ShardId,
+    },
 }
 
 impl Record {

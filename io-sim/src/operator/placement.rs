@@ -222,7 +222,7 @@ impl World<'_> {
             let place = usize::from(node.id.0);
             if std::mem::take(&mut self.cluster.machines[place].is_installed) {
                 self.record(Record::Note(format!("the operator switches node {place} off")));
-                if self.agent(place).is_some_and(Agent::is_retired) {
+                if self.agent(place).is_some_and(|it| it.is_retired() && it.report().replicas.is_empty()) {
                     self.record(Record::Retired { node: node.id, files: self.keys_on(place) });
                 }
                 self.crash(place, false);

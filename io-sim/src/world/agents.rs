@@ -93,7 +93,10 @@ impl World<'_> {
         let now = process.time(self.now);
         let Some(node) = &mut process.node else { return };
         let version = agent.directory().version;
-        node.take_notices().for_each(|notice| agent.on_notice(now, notice));
+        for notice in node.take_notices() {
+            self.cluster.seen.drops.observe_notice(&notice);
+            agent.on_notice(now, notice);
+        }
         if place == host {
             agent.set_clients(self.connections.held_by(host).count() as u64);
             agent.tick(now);
@@ -162,6 +165,7 @@ impl World<'_> {
             }
             Output::Store(log) => {
                 self.observe_log(host, &log);
+                self.observe_drops(host);
                 self.keep_lost_directory(host, &log);
                 let position = self.agent(host).expect("it runs").directory().position();
                 let machine = &mut self.cluster.machines[host];
@@ -252,6 +256,7 @@ impl World<'_> {
             self.group_mut(shard).abandoned.push(place);
         }
 
+        self.observe_deletion(host, shard, replica);
         self.lost.lose(place);
         self.record(Record::Deleted { node: NodeId(host as u16), shard, replica });
     }

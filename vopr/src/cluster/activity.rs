@@ -50,11 +50,12 @@ pub(crate) enum Count {
     Handovers,
     AtStages,
     RollCall,
+    LeaderQuery,
 }
 
 /// In the order of [`Count`]: its name, and its minimum in 1,000 runs, which is about a third of the usual number.
 /// It is lower for a count to which few runs add.
-const ROWS: [(&str, u64); 35] = [
+const ROWS: [(&str, u64); 36] = [
     ("runs", 0),
     ("acknowledged messages", 120_000),
     ("messages acknowledged during an outage", 4_000),
@@ -90,6 +91,7 @@ const ROWS: [(&str, u64); 35] = [
     ("handovers", 30),
     ("faults at a stage", 450),
     ("runs with a roll call", 9),
+    ("runs with a leader query", 100),
 ];
 
 /// Whether a rejoin had each kind of restriction to repeat, and a newer message to spare.
@@ -156,6 +158,7 @@ impl Activity {
             Record::Sent(NodeMessage::Support) => &[Count::Support],
             Record::Sent(NodeMessage::Refetch) => &[Count::Refetch],
             Record::Sent(NodeMessage::RollCall) => &[Count::RollCall],
+            Record::Sent(NodeMessage::LeaderQuery) => &[Count::LeaderQuery],
             Record::Reconciled(found) if covers_every_kind(found) => &[Count::Reconciliations],
             Record::RestartedEmpty(_) => &[Count::EmptyRestarts],
             Record::Refused => &[Count::Refusals],

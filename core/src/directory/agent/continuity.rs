@@ -252,29 +252,11 @@ impl Agent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::directory::agent::AgentConfig;
     use crate::directory::recovery::PROMOTED;
-    use crate::directory::testing::{cluster, directory_recovery, log_with, sizes};
-    use crate::pool::{Class, Pool};
+    use crate::directory::testing::{agent, cluster, directory_recovery};
     use crate::types::{ClusterId, Now};
 
     const ACCEPTED_AT: u64 = 1_000;
-
-    fn agent(node: u16, change: Change) -> Agent {
-        let config = AgentConfig {
-            cluster: ClusterId(1),
-            address: NodeId(node).address(),
-            nodes: Vec::new(),
-            tenants: Vec::new(),
-            shards: Some(1),
-            sizes: sizes(),
-            directory_sizes: sizes(),
-            first: None,
-            memory_mib: u64::MAX,
-            chunk: 4096,
-        };
-        Agent::new(config, log_with(&[change]), Pool::new(&[Class { size: 8192, count: 16 }]), Now::default())
-    }
 
     fn acceptance() -> Change {
         let (directory, mut observed) = cluster(&["", "", ""], 1);
@@ -308,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_recovered_directory_names_its_beginning_only_when_no_node_can_have_another_name() {
-        let recovered = agent(0, directory_recovery(1));
+        let recovered = agent(0, &[directory_recovery(1)]);
         let names_beginning = |observed: &Observed| {
             let step = recovered.record_beginning(observed);
             matches!(step, Some(Step { action: Action::Change(Change::Begun { .. }), .. }))
@@ -327,8 +309,8 @@ mod tests {
     #[test]
     fn neither_an_accepted_copy_nor_the_promotion_that_it_gave_up_yields() {
         let promotion = PROMOTED + ACCEPTED_AT - 1;
-        let mut accepted = agent(0, acceptance());
-        let mut promoted = agent(1, directory_recovery(promotion));
+        let mut accepted = agent(0, &[acceptance()]);
+        let mut promoted = agent(1, &[directory_recovery(promotion)]);
 
         assert_eq!(meet(&mut accepted, &mut promoted), 1);
         assert_eq!(accepted.directory().position().0, ACCEPTED_AT);
@@ -341,8 +323,8 @@ mod tests {
     fn a_promotion_replaces_an_earlier_acceptance_and_a_later_recovery() {
         let promotion = PROMOTED + ACCEPTED_AT + 1;
         for change in [acceptance(), directory_recovery(ACCEPTED_AT + 2)] {
-            let mut old = agent(0, change);
-            let mut promoted = agent(1, directory_recovery(promotion));
+            let mut old = agent(0, &[change]);
+            let mut promoted = agent(1, &[directory_recovery(promotion)]);
 
             assert_eq!(meet(&mut old, &mut promoted), 0);
             assert_eq!(old.directory().position().0, promotion);

@@ -66,6 +66,16 @@ pub(super) enum Message {
     Present {
         memory_mib: u64,
     },
+    /// Asks a node whether it leads a shard, at this version of the directory.
+    LeaderQuery {
+        shard: ShardId,
+        version: u64,
+    },
+    /// Answers [`Self::LeaderQuery`] if the sender does.
+    LeaderFound {
+        shard: ShardId,
+        version: u64,
+    },
 }
 variants!(Message:
     1 => Heartbeat { log_end, report },
@@ -77,6 +87,8 @@ variants!(Message:
     9 => Release { name, holds_release, release },
     12 => RollCall {},
     13 => Present { memory_mib },
+    14 => LeaderQuery { shard, version },
+    15 => LeaderFound { shard, version },
 );
 
 #[derive(Debug)]
@@ -158,6 +170,8 @@ impl Agent {
             (Message::Disk { disk }, Some(node)) => self.record_disk(node, disk),
             (Message::RollCall, Some(node)) => self.on_roll_call(node),
             (Message::Present { memory_mib }, Some(node)) => self.on_present(node, memory_mib),
+            (Message::LeaderQuery { shard, version }, Some(_)) => self.on_leader_query(from, shard, version),
+            (Message::LeaderFound { shard, version }, Some(_)) => self.on_leader_found(shard, version),
             (Message::Transfer { shard, view, to }, Some(_)) => {
                 self.outputs.push_back(Output::Order(Order::Transfer { shard, view, to }));
             }

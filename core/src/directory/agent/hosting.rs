@@ -133,6 +133,7 @@ impl Agent {
         node.awaits_directory |=
             if directory.exists() { may_lack_replicas } else { self.config.shards.is_some() };
         node.facts.extend(self.has_met_other_beginning().then_some(Fact::OtherBeginning));
+        node.facts.extend(self.describe_dropped_files());
         node.is_draining |= self.is_draining;
         node.is_retired = self.is_retired();
         let unplaced = self
@@ -168,7 +169,10 @@ impl Agent {
                 (_, Some((report, _))) => ReplicaReport { failed_for, ..report.clone() },
             }
         };
-        let (version, replicas) = (self.directory().version, self.hosted.iter().map(describe).collect());
+        let mut replicas = self.hosted.iter().map(describe).collect();
+        self.report_dropped_files(&mut replicas);
+
+        let version = self.directory().version;
         let Self { is_draining, clients, .. } = *self;
         NodeReport { version, is_draining, clients, memory_mib: self.config.memory_mib, replicas }
     }
@@ -209,11 +213,14 @@ impl Agent {
         let directory = self.directory().clone();
         let Some(me) = self.node().filter(|_| directory.exists()) else { return };
         let done = if self.dropped.0 == self.log.compactions() { self.dropped.1 } else { 0 };
-        for &(_, (shard, replica)) in self.log.dropped()[done..].iter().filter(|(node, ..)| *node == me) {
-            self.hosted.remove(&(shard, replica));
-            self.outputs.push_back(Output::Stop { shard, replica, deletes: true });
+        for at in done..self.log.dropped().len() {
+            let (node, (shard, replica)) = self.log.dropped()[at];
+            if node == me {
+                self.note_drop(shard, replica);
+            }
         }
         self.dropped = (self.log.compactions(), self.log.dropped().len());
+
         // An earlier version could let a mirror take over on the terms of an earlier handover.
         let is_outdated = directory.standby().is_some() && directory.position() < self.continuity.reached;
         let placed = directory.replicas_on(me).filter(|_| !directory.is_lost(me) && !is_outdated);
@@ -231,6 +238,7 @@ impl Agent {
             self.hosted.remove(&(shard, replica));
             self.outputs.push_back(Output::Stop { shard, replica, deletes: false });
         }
+        self.delete_dropped_files(me);
         self.set_abandoned_aside(me);
         for key in wanted {
             self.inventory.files.insert(key);

@@ -21,6 +21,10 @@ impl Agent {
     /// Gives the replicas whose files the node has found at its start. Call it before the first [`Self::tick`].
     #[doc(hidden)]
     pub fn set_files(&mut self, files: &[(ShardId, ReplicaId)]) {
+        for dropped in &mut self.dropped_files {
+            dropped.is_known_to_exist = files.contains(&dropped.key());
+        }
+
         // A new node formats this file before it knows of the directory, and deletes it if it is never used.
         let first = self.config.first.as_ref().map(|(id, _)| (FIRST_SHARD, *id));
         self.inventory.files.extend(files.iter().filter(|file| Some(**file) != first));
@@ -55,7 +59,9 @@ impl Agent {
             if shard == DIRECTORY {
                 // Every node has the directory's log.
                 self.outputs.push_back(Output::Stop { shard, replica, deletes: true });
-            } else if !self.log.dropped().contains(&(me, (shard, replica))) {
+            } else if !self.log.dropped().contains(&(me, (shard, replica)))
+                && !self.dropped_files.iter().any(|file| file.key() == (shard, replica))
+            {
                 self.outputs.push_back(Output::SetUnlistedAside { shard, replica });
             }
             false

@@ -10,6 +10,7 @@ mod continuity;
 mod coordinator;
 mod copies;
 mod disks;
+mod disposal;
 mod extension;
 mod gossip;
 mod hosting;
@@ -25,6 +26,7 @@ use self::continuity::Continuity;
 pub use self::continuity::IfMissing;
 use self::coordinator::Coordinator;
 pub use self::coordinator::{Outcome, Proposal};
+use self::disposal::DroppedFile;
 use self::extension::Processes;
 pub use self::extension::Profile;
 use self::gossip::Gossip;
@@ -101,6 +103,7 @@ pub struct Agent {
     /// The version that has been acted on, and its numbers of compactions and of dropped replicas.
     version: u64,
     dropped: (u64, usize),
+    dropped_files: Vec<DroppedFile>,
     /// The free and the total bytes of its disk.
     disk: (u64, u64),
     hosted: BTreeMap<(ShardId, ReplicaId), Hosted>,
@@ -129,6 +132,7 @@ impl Agent {
             version: log.directory().version,
             log,
             dropped: (0, 0),
+            dropped_files: Vec::new(),
             disk: (0, 0),
             is_draining: false,
             clients: 0,
@@ -246,6 +250,7 @@ impl Agent {
             self.set_unlisted_aside();
             self.supervise_replicas();
             self.send_heartbeats();
+            self.ask_for_leaders();
             self.coordinator.may_have_changed = true;
         }
         if core::mem::take(&mut self.coordinator.may_have_changed) {

@@ -1,6 +1,7 @@
 //! The `cluster-moves` checker (I61): no node has two votes in a shard, and a move leaves a shard with fewer voters only to
-//! replace one on its own node. A data file is deleted only after its member was removed, and at the end all replicas of a
-//! shard have the same rooms. A removal leaves enough nodes, and a repair waits for `replace_after`.
+//! replace one on its own node. A data file is deleted only after its member was removed, and once its shard has a leader.
+//! At the end all replicas of a shard have the same rooms. A removal leaves enough nodes, and a repair waits for
+//! `replace_after`.
 
 use std::collections::BTreeMap;
 
@@ -111,6 +112,9 @@ impl Checker for Moves {
                         node.0, replica.0, shard.0
                     )
                 })
+            }
+            Record::DeletedWithoutLeader { node, shard } => {
+                Err(format!("node {} deleted a file of shard {}, which has no leader", node.0, shard.0))
             }
             Record::Directory(directory) => {
                 self.note_hosts(directory);

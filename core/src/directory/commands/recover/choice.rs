@@ -85,7 +85,7 @@ impl Situation<'_> {
         Ok(None)
     }
 
-    /// Whether a node has missed a replica's removal, and so deletes its file when it gets the recovered directory.
+    /// Whether a node has missed a replica's removal, and so deletes its file once the shard is recovered.
     pub(super) fn is_dropped(&self, shard: ShardId, replica: ReplicaId) -> bool {
         self.log.dropped().iter().any(|(_, key)| *key == (shard, replica))
     }

@@ -4,11 +4,10 @@ use alloc::vec;
 use core::convert::Infallible;
 
 use super::*;
+use crate::directory::Change;
 use crate::directory::commands::{KnownMembers, NodeAnswer};
-use crate::directory::testing::{log_with, node};
-use crate::directory::{Change, NodeId, SplitChange};
+use crate::directory::testing::{log_with, replacement, split};
 use crate::shard::map::FIRST_SHARD;
-use crate::types::TenantId;
 
 struct Copies {
     files: Vec<StoredFile>,
@@ -91,17 +90,6 @@ fn an_empty_restart_is_refused_while_a_node_cannot_follow_it() {
     assert_eq!(refusal.cause, "version 0.1.2 cannot recover shard 1 in this way: upgrade node n1 first");
 }
 
-/// They move the first replica of the first shard away from `n0`.
-fn replacement() -> Vec<Change> {
-    let shard = FIRST_SHARD;
-    let replica = ReplicaId(0);
-    vec![
-        Change::SetNode { node: node(3, "") },
-        Change::Move { shard, replica, to: NodeId(3) },
-        Change::Drop { shard, replica },
-    ]
-}
-
 /// Where the first shard continues from after these changes, if only `n0` has a file.
 fn source_after(changes: &[Change]) -> Result<Location, Objection> {
     let shard = FIRST_SHARD;
@@ -132,24 +120,6 @@ fn the_file_of_a_removed_replica_is_copied_before_its_node_can_delete_it() {
 
 #[test]
 fn the_file_of_a_removed_replica_is_not_used_for_one_side_of_a_later_split() {
-    let tenant = TenantId(1);
-    let from = FIRST_SHARD;
-    let nodes = (1..4).map(NodeId).collect();
-    let split = [
-        SplitChange::Begin { tenant, from, span: (0, 9), is_dedicated: false, nodes },
-        SplitChange::Fence { config: 1, view: 1 },
-        SplitChange::Decide { op: 9 },
-        SplitChange::End,
-    ];
-
-    let mut changes = replacement();
-    changes.push(Change::AddTenant {
-        id: tenant,
-        name: "acme".into(),
-        shards: [from].into(),
-        is_dedicated: false,
-    });
-    changes.push(Change::TenantReady { id: tenant });
-    changes.extend(split.map(|change| Change::Split { change }));
+    let changes = [replacement(), split()].concat();
     assert!(matches!(source_after(&changes), Err(Objection::OtherSide { other: ShardId(2), .. })));
 }
