@@ -67,6 +67,13 @@ export class Cursor {
     return { since: { seq: String(this.#skipTo ?? this.seq), epoch: this.epoch, ...origin } };
   }
 
+  /** Returns to the position if the room still has entries that were to be skipped. They had expired in an earlier room of its name. */
+  cancelWrongSkip(first: U64 | undefined): boolean {
+    if (this.#skipTo === undefined || first === undefined || BigInt(first) > this.#skipTo) return false;
+    this.#moveTo(this.seq!);
+    return true;
+  }
+
   /** `start` is for a cursor without a position. */
   attach(cluster: string, epoch: U64, start: bigint): void {
     this.cluster = cluster;

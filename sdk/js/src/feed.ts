@@ -242,7 +242,7 @@ export class Feed {
     const params = { room: this.#room, ...lead.start(link.session!), thread: thread && lead.options.thread, presence, markers, reactions, counted, background };
 
     this.#busy = true;
-    link.send<{ epoch: U64; next: U64; head?: U64; counted?: U64 }>("subscribe", params, (reply) => {
+    link.send<{ epoch: U64; next: U64; head?: U64; first?: U64; counted?: U64 }>("subscribe", params, (reply) => {
       if (reply instanceof TigerChatError) {
         this.#busy = false;
         if (presence === "none" && refusesPresence(reply)) link.needsPresence = true;
@@ -252,11 +252,13 @@ export class Feed {
         const { epoch, next, head = 0 } = reply;
         this.#failures = 0;
         this.#checked.set(lead, link);
+        // A stream without readers is ended, and opened again at the position.
+        const startsTooLate = lead.cancelWrongSkip(reply.first);
         lead.attach(cluster, epoch, BigInt(next) - 1n);
         // An earlier server ignores `reactions`, and sends every entry.
         const summarized = reply.counted === undefined ? undefined : lead.counted;
         lead.onJoined({ thread, summarized });
-        const readers = new Set(this.#active().filter((cursor) => cursor === lead));
+        const readers = new Set(this.#active().filter((cursor) => cursor === lead && !startsTooLate));
         this.#stream = { link, epoch, seq: lead.seq!, head: BigInt(head), thread, summarized, presence, markers, background, live: false, tracksPresence, readers };
         this.#busy = false;
       }

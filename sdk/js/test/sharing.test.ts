@@ -95,3 +95,16 @@ test("a room that is replaced while expired entries are skipped is read from the
   await socket.event(1);
   assert.deepEqual(seen, [1]);
 });
+
+test("so is a room whose successor has reached the skipped position", async (t) => {
+  const { socket, follow, accept } = await connected(t);
+  const seen = follow({ since: { seq: 0 } });
+  await socket.take("subscribe").refuse("position_gone", { seq: "3" });
+  await socket.take("subscribe").reply({ epoch: "1", first: "1", next: "3" });
+  await socket.event(3);
+  await socket.take("unsubscribe").reply();
+  assert.equal(socket.commands[0].params.since.seq, "0");
+  await accept(1);
+  await socket.event(1);
+  assert.deepEqual(seen, [1]);
+});

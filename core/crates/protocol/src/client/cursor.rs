@@ -235,6 +235,16 @@ impl Cursor {
         (self.is_restored, self.skip_to) = (self.position.take().is_some() || self.is_restored, 0);
     }
 
+    /// Returns to the position if the room still has entries that were to be skipped: they had expired in an earlier room
+    /// of its name, or before a fork. Returns whether the stream must then be opened again.
+    pub(super) fn cancel_wrong_skip(&mut self, reply: &Subscribed) -> bool {
+        let is_wrong = reply.first.is_some_and(|first| first.max(1) < self.skip_to);
+        if is_wrong {
+            self.skip_to = 0;
+        }
+        is_wrong
+    }
+
     /// Begins the stream that the edge has opened at this cursor's position.
     pub(super) fn lead(
         &mut self,
@@ -281,10 +291,8 @@ impl Cursor {
             Some(_) => stream.seq,
         };
         self.skip_to = stream.first;
-        self.attach(
-            cx,
-            &Subscribed { epoch: stream.epoch, head, next: before.saturating_add(1), counted: None },
-        );
+        let next = before.saturating_add(1);
+        self.attach(cx, &Subscribed { epoch: stream.epoch, head, next, first: None, counted: None });
         self.check_totals(cx, stream);
         if let Some(users) = stream.crowd.filter(|_| !presence_none) {
             self.report(cx, Update::PresenceCount { users, counts_only: true });

@@ -222,6 +222,9 @@ pub(super) struct Subscribed {
     pub(super) head: u64,
     #[serde(deserialize_with = "json::number")]
     pub(super) next: u64,
+    /// The oldest retained entry.
+    #[serde(default, deserialize_with = "json::optional_number")]
+    pub(super) first: Option<u64>,
     /// Present if the subscription has summaries. An earlier server sends every entry.
     pub(super) counted: Option<IgnoredAny>,
 }

@@ -204,10 +204,14 @@ impl Room {
             (Command::Attention { is_background }, _) => self.stream.is_background = is_background,
             (Command::Subscribe(_), Ok(result)) => {
                 let reply = frames::parse(result)?;
-                self.remote = if self.cursors.iter().any(leads) { Remote::Open } else { Remote::Stale };
-                if matches!(self.remote, Remote::Open) {
-                    cx.cluster.note_followed(name);
+                let lead = self.cursors.iter_mut().find(|it| leads(it));
+                if lead.is_none_or(|it| it.cancel_wrong_skip(&reply)) {
+                    self.remote = Remote::Stale;
+                    return Ok(());
                 }
+
+                self.remote = Remote::Open;
+                cx.cluster.note_followed(name);
                 self.visit(cx, &mut |cx, stream, it| {
                     if leads(it) { it.lead(cx, stream, &reply) } else { Ok(()) }
                 });

@@ -102,6 +102,23 @@ fn h53_the_retention_of_a_replaced_room_does_not_apply_to_its_successor() {
 }
 
 #[test]
+fn h53_nor_does_it_apply_to_a_successor_that_has_reached_the_skipped_position() {
+    let mut client = Harness::connected(Config::default());
+    client.session.subscribe("a", Start::After(Position::default()).into()).unwrap();
+    let subscribe = client.command("subscribe");
+    client.refuse(&subscribe, ErrorCode::PositionGone, json!({"seq": "3"}));
+    let subscribe = client.retried("subscribe");
+    client.answer(&subscribe, json!({"epoch": 3, "head": 3, "first": 1, "next": 3}));
+
+    let unsubscribe = client.command("unsubscribe");
+    client.answer(&unsubscribe, json!({}));
+    let subscribe = client.command("subscribe");
+    assert_eq!(subscribe["since"]["seq"], "0");
+    client.grant(&subscribe, 3, 1);
+    assert_eq!(client.updates(), ["from 1"]);
+}
+
+#[test]
 fn h53_a_position_beyond_the_head_means_a_deletion_or_a_restore() {
     for (epoch, expected) in [(4, ["Deleted", "Some(RoomDeleted)"]), (3, ["Restored", "from 2"])] {
         let (mut client, _) = following(SubscribeOptions::default());
