@@ -109,7 +109,7 @@ pub(crate) struct Host {
     refusals: Vec<String>,
     store: Rc<Memory>,
     link: Link,
-    starts_at: u64,
+    pub(crate) starts_at: u64,
 }
 
 impl Host {

@@ -1,7 +1,7 @@
 //! Executing a Matrix event's commands exactly once, as its sender.
 //!
 //! Invariant: an intent is stored before the first command. An entry with one of the bridge's keys thus has a mapping or an
-//! intent, or else its event has been given up, and the entry is erased.
+//! intent, unless an older database lacks both. Otherwise its event has been given up, and the entry is erased.
 
 use alloc::string::String;
 
@@ -74,7 +74,15 @@ pub(crate) async fn recognize(cx: &Context, entry: &Entry) -> Result {
         cx.add_mapping(entry.seq, Mapping { chain: entry.chain.clone(), ..mapping });
     } else if entry.is_withdrawal() {
         redact_withdrawn(cx, entry, key).await?;
-    } else if cx.mapping(entry.seq).is_none() && !entry.erased {
+    } else if !unplaced::place(cx, entry, key).await? {
+        give_up(cx, entry).await?;
+    }
+    Ok(())
+}
+
+/// Erases one of the bridge's own entries whose event is gone or has been given up.
+pub(crate) async fn give_up(cx: &Context, entry: &Entry) -> Result {
+    if !entry.erased {
         unless_denied(cx.command::<Value>(None, "erase", json!({"seq": entry.seq})).await)?;
     }
     Ok(())

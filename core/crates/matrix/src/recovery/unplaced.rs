@@ -6,11 +6,11 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Survey, anchors};
-use crate::chat::MESSAGE;
+use super::{Survey, anchors, entries, events, unmatched};
+use crate::chat::{Entry, MESSAGE};
 use crate::failure::Result;
-use crate::inbound::{pacing, refusals};
-use crate::keys::digest;
+use crate::inbound::{commands, pacing, refusals};
+use crate::keys::{Key, digest};
 use crate::links::Context;
 use crate::matrix::event::Event;
 use crate::owed::users::UserErasure;
@@ -62,6 +62,37 @@ pub(crate) async fn note_late(cx: &Context, event: &Event) -> Result {
         Some(erasure) => redact_of_user(cx, &event.sender, erasure).await,
         None => Ok(()),
     }
+}
+
+/// Joins an entry with its listed event, if the command of an earlier process was committed only after the survey.
+/// Returns whether the entry has a mapping.
+pub(crate) async fn place(cx: &Context, entry: &Entry, key: Key) -> Result<bool> {
+    let rows = of_user(cx, &entry.author);
+    let mapping = cx.mapping(entry.seq);
+    let row = match &mapping {
+        // An earlier attempt may have failed after it had stored the mapping.
+        Some(mapping) => rows.get(&mapping.event),
+        None => {
+            let mut all = rows.from("", usize::MAX).into_iter().map(|(_, row)| row);
+            all.find(|row| Key::event_of(&row.event) == key.event)
+        }
+    };
+    let Some(row) = row else { return Ok(mapping.is_some()) };
+
+    if mapping.is_none() {
+        let event = cx.event(&row.room, &row.event).await?;
+        let Some(event) = event.filter(|it| is_unplaced(cx, it)) else { return Ok(false) };
+        events::restore_late_mapping(cx, entry.seq, entries::mapping_for(entry), &event);
+    }
+
+    // It is read again, because the other task may have passed a redaction before there was a mapping.
+    match cx.event(&row.room, &row.event).await? {
+        Some(event) if event.redacted_by().is_some() => commands::give_up(cx, entry).await?,
+        Some(event) => unmatched::repeat_erasures(cx, entry, &event).await?,
+        None => {}
+    }
+    rows.delete(&row.event);
+    Ok(true)
 }
 
 /// The erasure of a mapped message reaches its edits and reactions, even those without an entry.

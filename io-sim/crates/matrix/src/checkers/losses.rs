@@ -191,16 +191,28 @@ impl End<'_> {
             && self.gap(at).is_some()
     }
 
-    /// Whether a command from before an older database was committed only after that, and the bridge has erased its entry.
-    fn has_erased_late_entry(&self, at: usize) -> bool {
+    /// Whether a command from before an older database was committed only after that, and one of the two entries is erased.
+    /// The command of the rebuilt bridge may have overtaken it.
+    pub(super) fn erased_late_entry(&self, at: usize) -> Option<&'static str> {
         let ledger = &self.run.ledger;
-        let [(_, first, Some(now)), _] = self.copies[at].entries[..] else { return false };
+        let entries = &self.copies[at].entries;
+        let [(room, first, _), _] = entries[..] else { return None };
         let committed_at = (number(&first["time"]) / 1_000_000).saturating_sub(EPOCH_MS);
 
-        ledger.drafts[at].is_from_matrix
+        let is_erased_by_bridge = |entry: &Value| {
+            let mut log = self.run.backend.logs[room].values();
+            log.any(|it| it["author"] == "matrix" && it["body"]["erased"] == entry["seq"])
+        };
+        let erased_by_bridge = entries.iter().filter(|it| is_erased_by_bridge(it.1)).count();
+        let is_one_erased = match erased_by_bridge {
+            0 => entries.iter().any(|it| it.2.is_some_and(|now| now["erased"] == true)),
+            count => count == 1,
+        };
+
+        let is_late = ledger.drafts[at].is_from_matrix
             && at < ledger.drafts_before_rebuild
-            && committed_at >= ledger.copy_put_back_at
-            && now["erased"] == true
+            && committed_at >= ledger.copy_put_back_at;
+        (is_late && is_one_erased).then_some("matrix-late-entry-erased")
     }
 
     /// Why a draft may be in Matrix twice.
@@ -209,8 +221,8 @@ impl End<'_> {
         if self.has_expired_unrecorded(at) {
             return Some("matrix-expired-unrecorded");
         }
-        if self.has_erased_late_entry(at) {
-            return Some("matrix-late-entry-erased");
+        if let Some(exception) = self.erased_late_entry(at) {
+            return Some(exception);
         }
 
         let lost = copies.events.iter().filter(|it| it.is_visible() && self.shows_lost_attempt(at, it));

@@ -30,7 +30,10 @@ pub(super) fn check(end: &End<'_>) -> Verdict {
             };
             let verdict =
                 require(NAME, is_allowed, || format!("the bridge has used its own rights for {entry}"));
-            end.excuse(verdict, || end.loss(draft_of_entry(erased?)?))?;
+            end.excuse(verdict, || {
+                let draft = draft_of_entry(erased?)?;
+                end.loss(draft).or_else(|| end.erased_late_entry(draft))
+            })?;
         }
     }
     Ok(())

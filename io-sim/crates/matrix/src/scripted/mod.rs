@@ -6,6 +6,7 @@ mod before_link;
 mod endings;
 mod expired;
 mod gaps;
+mod late_commands;
 mod late_edits;
 mod lost_redactions;
 mod refetched;
