@@ -267,7 +267,11 @@ impl Vault {
         if self.state.cluster != cx.cluster {
             return self.interrupt(cx);
         }
-        if self.poll_download(cx, rooms) || self.poll_upload(cx) || self.awaits_skipped(cx, rooms) {
+        if self.poll_download(cx, rooms) || self.poll_upload(cx) {
+            return;
+        }
+        // A skipped room may have become readable during the upload that has just ended.
+        if self.poll_download(cx, rooms) || self.awaits_skipped(cx, rooms) {
             return;
         }
 
