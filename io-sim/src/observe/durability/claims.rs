@@ -60,7 +60,8 @@ impl World<'_> {
         let missing = match command {
             Command::PrepareOk => {
                 now.acknowledged = (view, header.op.get());
-                self.evidence.bound[place] = self.evidence.bound[place].max(now.acknowledged);
+                let highest = self.evidence.bound[place].entry(view).or_default();
+                *highest = header.op.get().max(*highest);
                 self.note_bound_to(place, claims.acknowledged, now.acknowledged);
                 self.note_dependency(place, self.watches[place].checkpoint(), header.op.get());
                 self.missing_of_log(place, claims.acknowledged, now.acknowledged)
@@ -121,7 +122,7 @@ impl World<'_> {
     /// An acknowledged entry may have been replaced legitimately: by a later log view, by a checkpoint from a
     /// newer view, or by a newer log that was partly written or was chosen for a view that never started.
     fn denied(&self, place: Place, header: &FrameHeader, payload: &[u8], read: &Read) -> Option<u64> {
-        let (log_view, acknowledged) = self.evidence.bound[place];
+        let (&log_view, &acknowledged) = self.evidence.bound[place].last_key_value()?;
         let head = header.op.get();
         if log_view != header.log_view() || self.lost.contains(place) {
             return None;
@@ -152,7 +153,9 @@ impl World<'_> {
         let view_of = |id: ReplicaId| {
             let other = self.member(self.shard_at(place), id)?;
             let disk = self.superblock(other, &Read::new()).map(|superblock| superblock.view);
-            disk.map(|view| (view, self.evidence.bound[other]))
+            // A later view may have kept the entry, so its acknowledgements count too.
+            let highest = self.evidence.bound[other].range(log_view..).map(|(_, op)| *op).max();
+            disk.map(|view| (view, (log_view, highest.unwrap_or(0))))
         };
         let primary = self.member(self.shard_at(place), members.primary_of(log_view));
         let primary_lacks = primary.is_some_and(|primary| self.never_stored(primary, (log_view, op)));
@@ -251,13 +254,13 @@ impl World<'_> {
     pub(crate) fn forget_claims(&mut self, place: Place) {
         self.note_dependency(place, u64::MAX, 0);
         self.evidence.claims[place] = Claims::default();
-        self.evidence.bound[place] = (0, 0);
+        self.evidence.bound[place].clear();
         self.evidence.bound_to[place].clear();
     }
 }
 
 /// Whether too few replicas can have acknowledged an entry in a log view for it to commit. `claims` gives the
-/// view on a replica's disk, and the view and op of its latest acknowledgement.
+/// view on a replica's disk, and that log view with the highest op that the replica has acknowledged in it or later.
 fn cannot_be_committed(
     members: &Members,
     (log_view, op): (u64, u64),

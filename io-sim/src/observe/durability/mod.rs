@@ -31,8 +31,8 @@ use crate::world::{SHARD, World};
 pub(crate) struct Evidence {
     /// What each replica has claimed since it started.
     claims: Vec<Claims>,
-    /// The view and op of each replica's latest acknowledgement, which binds it across restarts.
-    bound: Vec<(u64, u64)>,
+    /// By view, the highest op that each replica has acknowledged. That binds it across restarts.
+    bound: Vec<BTreeMap<u64, u64>>,
     /// The view in which each acknowledged entry was created, by op. Op and view identify an entry.
     bound_to: Vec<BTreeMap<u64, u64>>,
     /// What each replica is excused for missing.
@@ -101,7 +101,7 @@ impl Evidence {
 
     pub(crate) fn add_place(&mut self) {
         self.claims.push(Claims::default());
-        self.bound.push((0, 0));
+        self.bound.push(BTreeMap::new());
         self.bound_to.push(BTreeMap::new());
         self.held.push(Excuse::default());
         self.named.push(0);
@@ -180,11 +180,15 @@ impl World<'_> {
             .collect()
     }
 
-    /// The last op up to which a disk has every executed entry after `op`.
+    /// The last op up to which a disk's log has every executed entry after `op`.
     pub(super) fn intact_through(&self, place: Place, op: u64) -> u64 {
+        // A member that stops while it joins a view has acknowledged none of that log's newer entries, and drops them.
+        let superblock = self.processes[place].disk.as_ref().and_then(durable_superblock);
+        let log_view = superblock.filter(|it| !it.members.is_mirror()).map_or(u64::MAX, |it| it.log_view);
+
         let covered = Covered::new();
         let is_intact = |trace: &&Option<Trace>| {
-            trace.is_some_and(|it| self.left_of(place, &it, &covered) == Left::Whole)
+            trace.is_some_and(|it| it.view <= log_view && self.left_of(place, &it, &covered) == Left::Whole)
         };
         let later = self.histories.executed(self.history_at(place)).iter().skip(op as usize);
         op + later.take_while(is_intact).count() as u64
