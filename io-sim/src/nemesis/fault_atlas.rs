@@ -344,7 +344,7 @@ impl World<'_> {
     }
 
     fn damage_by(&mut self, place: usize, kind: Harm) {
-        if self.cluster.faults.spares_files && !kind.hits_any_replica() {
+        if self.may_lack_voters(place) && !kind.hits_any_replica() {
             return self.tally(Tally::Excused("single-copy"));
         }
         let (layout, shard) = (self.layout(), self.shard_at(place));

@@ -218,6 +218,19 @@ impl World<'_> {
                 || shard.replicas.iter().all(|it| has_served(it.id)))
     }
 
+    /// Whether this file's group may have too few voters to survive its corruption.
+    pub(crate) fn may_lack_voters(&self, place: Place) -> bool {
+        let is_in_new_directory = || {
+            let directory = &self.cluster.seen.directory;
+            let (shard, replica) = self.key_at(place);
+            directory.forks_of(DIRECTORY).pop().is_some_and(|plan| {
+                let last = ReplicaId(plan.first.0 + u16::from(plan.replicas) - 1);
+                shard == DIRECTORY && replica >= plan.first && !directory.is_established(DIRECTORY, last)
+            })
+        };
+        self.cluster.faults.spares_files || (self.is_running(Operation::Switch) && is_in_new_directory())
+    }
+
     fn may_destroy(&self, shard: ShardId) -> bool {
         // In a switch, the directory's new group begins with one voter.
         if self.cluster.faults.spares_files || (shard == DIRECTORY && self.is_running(Operation::Switch)) {
