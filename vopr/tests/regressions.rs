@@ -349,3 +349,25 @@ fn a_mirror_may_rely_on_a_state_that_corruption_has_just_destroyed() {
 fn a_rebuild_may_redact_the_edit_of_a_removed_message_that_never_had_an_entry() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_048_200_137).unwrap()), None);
 }
+
+#[test]
+fn a_subscription_skips_no_entries_of_a_room_that_is_created_again() {
+    for seed in [180_061_000_753, 180_061_025_212] {
+        assert_eq!(judge_simulation(&Simulation::named("swarm", seed).unwrap()), None, "seed {seed}");
+    }
+}
+
+#[test]
+fn an_acknowledged_message_may_push_an_older_page_out_of_a_full_timeline() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_061_002_786).unwrap()), None);
+}
+
+#[test]
+fn a_primary_elect_may_drop_an_entry_that_an_earlier_view_has_left_out() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_061_011_587).unwrap()), None);
+}
+
+#[test]
+fn a_room_may_take_the_time_of_an_ignored_message_that_has_expired() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_061_019_269).unwrap()), None);
+}

@@ -455,8 +455,8 @@ impl Deleter<'_> {
         }
     }
 
-    /// Whether a fork may have undone removals on the current shard. An edge that has taken over relies on a finished
-    /// comparison, or else no takeover could ever resume in a cluster that has forked.
+    /// Whether a fork may have undone removals on the current shard. An edge that has taken over does not know when the
+    /// shard was begun, so it trusts the stored place only once the comparison has finished.
     fn may_have_lost_pages(&self, job: &Job) -> bool {
         match job.shard_begun_in {
             Some(cluster) => cluster != self.env.cluster(),

@@ -362,12 +362,21 @@ impl TimelineScreen {
     pub(super) fn continue_tour(&mut self, turn: &mut Turn<'_, '_>) -> bool {
         while let Some(side) = self.tour.pop() {
             if if side == Side::Older { self.shown.has_older } else { self.shown.has_newer } {
+                let is_last_of_side = self.tour.last() != Some(&side);
+                let must_change =
+                    side == Side::Newer || is_last_of_side || !self.may_lose_older_page(turn.name);
                 self.load(turn, side);
-                self.loads.last_mut().expect("it has begun").before = Some(self.shown.clone());
+                self.loads.last_mut().expect("it has begun").before = must_change.then(|| self.shown.clone());
                 return true;
             }
         }
         false
+    }
+
+    /// An acknowledged message is listed before its entry is applied. That entry can then push a new page out of the limit.
+    fn may_lose_older_page(&self, user: &str) -> bool {
+        let ends_with_own = self.committed().last().is_some_and(|it| it.author == user);
+        ends_with_own && !self.shown.has_newer && self.committed().count() >= self.limit
     }
 
     /// Requires that the expired messages leave, as they must at a reconnect. Returns whether it lists any.

@@ -38,6 +38,14 @@ fn time(room: &Room, user: &str) -> Option<u64> {
     last.max(room.standing(user).joined)
 }
 
+/// The time that a room may have instead, because retention has removed a later message that the user had ignored.
+fn time_after_expiry(room: &Room, user: &str) -> Option<u64> {
+    let last_noticed = room.noticed_by(user).next_back().map_or(0, |entry| entry.seq);
+    let ignored = room.ignored.iter().filter(|(_, by)| by == user).map(|(seq, _)| *seq);
+    let expired = ignored.filter(|seq| (last_noticed + 1..=room.removed.1).contains(seq)).max()?;
+    Some(room.entry(expired).and_then(|entry| entry.time).unwrap_or(u64::MAX))
+}
+
 pub(super) fn check(state: &State, call: &Call, result: &Value, when: When) -> Verdict {
     let (user, items) = (call.user(), json::items(&result["rooms"]));
     let (before, limit) = (call.number("before").unwrap_or(u64::MAX), call.number("limit").unwrap_or(20));
@@ -73,6 +81,9 @@ pub(super) fn check(state: &State, call: &Call, result: &Value, when: When) -> V
             }
             (None, None) if call.gives("before") => may_have_more = true,
             (None, Some(time)) if time >= before => {}
+            (None, _) if call.gives("before") && time_after_expiry(room, user) >= Some(before) => {
+                may_have_more = true;
+            }
             (None, time) => {
                 require!(has_more && time < times.last().copied(), "{name} is missing");
                 may_have_more = true;
@@ -91,7 +102,10 @@ fn check_room(room: &Room, user: &str, item: &Value, when: When) -> Verdict {
     item.has("title", room.shown_title())?;
     item.has("meta", (!room.withholds_text()).then(|| room.settings.meta.clone()))?;
     item.has("deleted_users", Value::Null)?;
-    item.has_known("time", time(room, user))?;
+    match time(room, user).zip(time_after_expiry(room, user)) {
+        Some((least, most)) => item.has_between("time", least, most.max(least)).map(drop)?,
+        None => item.has_known("time", time(room, user))?,
+    }
     let users: Vec<&str> = room.members().map(|(name, _)| name.as_str()).collect();
     item.has("users", (room.kind == "direct").then_some(users))?;
     check_own_state(room, user, item, when)?;
