@@ -371,3 +371,18 @@ fn a_primary_elect_may_drop_an_entry_that_an_earlier_view_has_left_out() {
 fn a_room_may_take_the_time_of_an_ignored_message_that_has_expired() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_061_019_269).unwrap()), None);
 }
+
+#[test]
+fn a_stored_position_is_checked_against_the_forks_that_a_split_has_inherited() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_062_001_735).unwrap()), None);
+}
+
+#[test]
+fn a_fork_need_not_keep_an_entry_of_a_view_that_its_source_had_yet_to_join() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_061_010_335).unwrap()), None);
+}
+
+#[test]
+fn the_late_entry_of_an_earlier_bridge_may_follow_the_one_of_the_rebuilt_bridge() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_061_009_685).unwrap()), None);
+}

@@ -73,6 +73,7 @@ impl Delivery {
                 let is_past_fork = |it: &Received| {
                     let shard = run.first_shard_of(it.origin);
                     run.may_be_lost(user.tenant, room, Origin { known_forks: 0, shard, ..it.origin })
+                        || run.is_past_inherited_fork(it.origin)
                 };
                 let received = self.received.get(&((user.tenant, room.into()), from));
                 has_forked && received.is_none_or(|all| all.iter().any(is_past_fork))

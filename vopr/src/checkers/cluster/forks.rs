@@ -75,6 +75,14 @@ impl Run {
         later.iter().any(|fork| owners[at..].contains(&fork.shard) && origin.op > fork.op)
     }
 
+    /// Whether an entry follows a fork that its shard's source had before the split. The new shard continues those ops.
+    pub(super) fn is_past_inherited_fork(&self, origin: Origin) -> bool {
+        self.directory.ancestry(origin.shard).iter().any(|split| {
+            let forks = self.directory.forks_of(split.from);
+            forks.iter().any(|plan| plan.fork.op <= split.op && plan.fork.op < origin.op)
+        })
+    }
+
     /// The shard that has executed an entry. A client that reads it after a split is told the new shard.
     pub(super) fn first_shard_of(&self, origin: Origin) -> ShardId {
         let mut shard = origin.shard;
