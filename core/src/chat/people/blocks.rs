@@ -109,6 +109,10 @@ impl Chat {
         let source = &mut Source::fetched();
         let key = id_key(Tag::Block, &blocker.id, user.as_bytes());
         let old = BlockRow::unpack(&self.row_or_empty(source, &key));
+        // An earlier repair lacks the blocker's name if the pair's room was created after its search.
+        if old.is_on && self.has_open_pair_room(source, blocker, user) {
+            self.mark_pair_rooms(blocker, user, true, feed);
+        }
         if stamp <= old.stamp {
             return;
         }
@@ -160,9 +164,23 @@ impl Chat {
             PersonEvent { tenant, room, user: blocker.name, news }.encode(feed).expect(NEVER_FULL);
         }
 
+        self.mark_pair_rooms(blocker, user, is_on, feed);
+    }
+
+    fn mark_pair_rooms(&mut self, blocker: Blocker<'_>, user: &str, is_on: bool, feed: &mut Vec<u8>) {
         for id in self.pair_rooms(blocker, user) {
             self.change_personal(id, user, feed, &|personal| personal.is_blocked = is_on);
         }
+    }
+
+    /// Whether the pair has a direct room in which the user is not blocked.
+    pub(super) fn has_open_pair_room(
+        &self,
+        source: &mut Source<'_>,
+        blocker: Blocker<'_>,
+        user: &str,
+    ) -> bool {
+        self.pair_rooms(blocker, user).into_iter().any(|id| !self.personal(source, id, user).is_blocked)
     }
 }
 

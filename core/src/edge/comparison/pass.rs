@@ -42,6 +42,8 @@ pub(super) enum Task {
         shard: ShardId,
         row: UserRow,
         slot: u32,
+        /// It was set without the name, and is repeated only if the pair's room has been created since that search.
+        is_recheck: bool,
     },
     Commit {
         shard: ShardId,
@@ -92,7 +94,11 @@ fn list_blocks(shard: ShardId, deletion: &UserRow) -> Task {
 
 /// The lowest stamp that takes effect lets every later change by the user win.
 fn end_block(shard: ShardId, row: UserRow) -> Task {
-    Task::SetBlock { shard, row: UserRow { flag: false, time: row.time.saturating_add(1), ..row }, slot: 0 }
+    set_block(shard, UserRow { flag: false, time: row.time.saturating_add(1), ..row })
+}
+
+fn set_block(shard: ShardId, row: UserRow) -> Task {
+    Task::SetBlock { shard, row, slot: 0, is_recheck: false }
 }
 
 impl Pass {
@@ -152,7 +158,7 @@ impl Pass {
             Task::Remains { shard, deleted, place } => {
                 ask(*shard, RepairQuery::Remains { deleted: deleted.as_bytes(), place, salt })
             }
-            Task::SetBlock { shard, row, slot } => {
+            Task::SetBlock { shard, row, slot, .. } => {
                 ask(*shard, RepairQuery::Blocker { blocker: row.person, user: &row.name, from: *slot })
             }
             Task::Commit { shard, command } => (*shard, Request::Command(command.clone())),
@@ -173,12 +179,17 @@ impl Pass {
                 self.on_rows(shard, from, listing, rows, next);
             }
             Task::Remains { shard, deleted, .. } => self.on_remains(shard, deleted, head, items)?,
-            Task::SetBlock { shard, row, .. } if head.more => {
-                self.tasks.push(Task::SetBlock { shard, row, slot: head.thread[0] as u32 });
+            Task::SetBlock { shard, row, is_recheck, .. } if head.more => {
+                self.tasks.push(Task::SetBlock { shard, row, slot: head.thread[0] as u32, is_recheck });
             }
+            Task::SetBlock { is_recheck: true, .. } if head.thread[1] == 0 => {}
             Task::SetBlock { shard, row, .. } => {
                 let name = core::str::from_utf8(items.rest()).ok().filter(|it| it.len() <= USER_NAME_MAX);
-                let command = self.command(name.ok_or(Malformed)?, row.as_block(shard == self.home()));
+                let name = name.ok_or(Malformed)?;
+                let command = self.command(name, row.as_block(shard == self.home()));
+                if name.is_empty() && row.flag {
+                    self.tasks.push(Task::SetBlock { shard, row, slot: 0, is_recheck: true });
+                }
                 self.tasks.push(Task::Commit { shard, command });
             }
             Task::Claim | Task::Finish(_) | Task::Commit { .. } => return Err(Malformed),
@@ -313,11 +324,7 @@ impl Pass {
             let other = find(copied, row);
             if other.is_none_or(|it| !it.flag) {
                 let time = other.map_or(0, |it| it.time.saturating_add(1)).max(row.time);
-                self.tasks.push(Task::SetBlock {
-                    shard: copy,
-                    row: UserRow { time, ..row.clone() },
-                    slot: 0,
-                });
+                self.tasks.push(set_block(copy, UserRow { time, ..row.clone() }));
             }
         }
 
@@ -328,11 +335,7 @@ impl Pass {
             }
             let may_be_lost = self.forked.contains(&self.home()) && other.is_none_or(|it| it.time < row.time);
             if may_be_lost {
-                self.tasks.extend(self.shards.iter().map(|&shard| Task::SetBlock {
-                    shard,
-                    row: row.clone(),
-                    slot: 0,
-                }));
+                self.tasks.extend(self.shards.iter().map(|&shard| set_block(shard, row.clone())));
             } else {
                 self.tasks.push(end_block(copy, row.clone()));
             }
@@ -351,6 +354,21 @@ mod tests {
 
     fn block(name: &str, time: u64, flag: bool) -> UserRow {
         UserRow { person: [1; 16], name: name.into(), time, flag, ..UserRow::default() }
+    }
+
+    #[test]
+    fn a_block_that_was_set_without_its_blockers_name_is_repeated_for_a_new_direct_room() {
+        for has_open_room in [false, true] {
+            let mut pass = Pass::new(TenantId(1), vec![HOME, COPY]);
+            pass.tasks = vec![set_block(COPY, block("eve", 10, true))];
+            pass.on_answer(&AnswerHead::bare(None), Reader::new(b"")).unwrap();
+            assert!(matches!(pass.tasks.pop(), Some(Task::Commit { .. })));
+
+            let head = AnswerHead { thread: [0, has_open_room.into()], ..AnswerHead::bare(None) };
+            pass.on_answer(&head, Reader::new(b"ada")).unwrap();
+            assert_eq!(matches!(pass.tasks.pop(), Some(Task::Commit { .. })), has_open_room);
+            assert!(pass.tasks.is_empty());
+        }
     }
 
     /// The shards on which eve's block is set, and to what, if the copy has it and the first shard has this row.

@@ -2,6 +2,7 @@
 
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use super::{Order, Step, Unreadable, Verdict};
 use crate::directory::Refusal;
@@ -64,6 +65,23 @@ pub fn carry_out(
         }
         report(step);
     }
+}
+
+/// Takes a plan that has been carried out. Returns the blocks that are due again in the next plan, because a direct room
+/// was created between the plan and its order. `next_plan` is called only if that can have happened.
+#[doc(hidden)]
+pub fn missed_blocks<E>(
+    done: &[Step],
+    next_plan: impl FnOnce() -> Result<Vec<Step>, E>,
+) -> Result<Vec<Step>, E> {
+    let may_have_missed = |step: &Step| matches!(&step.verdict, Verdict::Repeat { orders, .. } if orders.iter().any(Order::lacks_blocker));
+    if !done.iter().any(may_have_missed) {
+        return Ok(Vec::new());
+    }
+
+    let mut next = next_plan()?;
+    next.retain(|step| step.is_repeat() && done.iter().any(|it| it.what == step.what && may_have_missed(it)));
+    Ok(next)
 }
 
 /// Passes a step's orders to `give`, each after its index, until one ends the step. `give` returns a shard's permanent

@@ -98,6 +98,15 @@ impl Order {
         shards.contains(shard) && matches!(action, Ok(Action::Person(_, PersonChange::Repair(_))))
     }
 
+    /// Whether it sets a block on a shard that had no direct room of the two users.
+    fn lacks_blocker(&self) -> bool {
+        let Self::Command { command, .. } = self else { return false };
+        matches!(
+            RoomCommand::decode(&mut Reader::new(command)).map(|it| it.action),
+            Ok(Action::Person(blocker, PersonChange::Repair(Repair::Block { .. }))) if blocker.user.is_empty()
+        )
+    }
+
     fn erases_a_user(&self) -> bool {
         let Self::Command { command, .. } = self else { return false };
         match RoomCommand::decode(&mut Reader::new(command)).map(|it| it.action) {

@@ -1,6 +1,7 @@
 //! The verdicts on lost revocations, blocks, removals of devices and deletions of users.
 
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Order, Planner, Step, UNDATED_PROFILE, Unreadable, Verdict, Witness, unnamed};
@@ -16,6 +17,14 @@ use crate::wire::people::repair::{
     Deleted, ROWS_MAX, Repair, RepairQuery, UserRow, UserTable, admin_command,
 };
 use crate::wire::rooms::{Action, Subject};
+
+/// What a shard's direct rooms show of a blocker.
+struct FoundBlocker {
+    /// Empty if the shard has no direct room of the two users.
+    name: String,
+    /// The blocked user can write in the pair's room.
+    has_open_room: bool,
+}
 
 impl Planner<'_> {
     pub(super) fn judge_for_tenant(
@@ -114,17 +123,27 @@ impl Planner<'_> {
 
         let mut orders = Vec::new();
         for shard in self.running_shards(tenant) {
-            match self.row(shard, tenant, UserTable::Blocks, &row.key())? {
-                Some(current) if current.flag => {}
-                Some(current) if current.time >= row.time => return Ok(Verdict::SET_SINCE),
-                _ => orders.push(self.block_on(shard, tenant, &row)?),
+            let current = self.row(shard, tenant, UserTable::Blocks, &row.key())?;
+            if current.as_ref().is_some_and(|it| !it.flag && it.time >= row.time) {
+                return Ok(Verdict::SET_SINCE);
+            }
+
+            // An earlier order has missed a direct room that was created after its plan.
+            let blocker = self.find_blocker(shard, tenant, &row)?;
+            if !current.is_some_and(|it| it.flag) || blocker.has_open_room {
+                let subject = Subject { tenant, room: "", user: &blocker.name };
+                orders.push(Order::Command { shard, command: row.as_block(shard == home).command(subject) });
             }
         }
         Ok(if orders.is_empty() { Verdict::InForce } else { Verdict::Repeat { orders, note: "" } })
     }
 
-    /// The order has the blocker's name if the shard has a direct room of the two users.
-    fn block_on(&mut self, shard: ShardId, tenant: TenantId, row: &UserRow) -> Result<Order, Unreadable> {
+    fn find_blocker(
+        &mut self,
+        shard: ShardId,
+        tenant: TenantId,
+        row: &UserRow,
+    ) -> Result<FoundBlocker, Unreadable> {
         let query = |from| RepairQuery::Blocker { blocker: row.person, user: &row.name, from };
         let mut answer = self.ask(shard, tenant, query(0))?;
         while answer.head.more {
@@ -132,8 +151,7 @@ impl Planner<'_> {
         }
 
         let name = core::str::from_utf8(answer.items().rest()).ok().filter(|it| it.len() <= USER_NAME_MAX);
-        let subject = Subject { tenant, room: "", user: name.ok_or(Malformed)? };
-        Ok(Order::Command { shard, command: row.as_block(shard == self.home(tenant)).command(subject) })
+        Ok(FoundBlocker { name: name.ok_or(Malformed)?.into(), has_open_room: answer.head.thread[1] != 0 })
     }
 
     /// Adds a step for each device from before the fork that the file no longer has.

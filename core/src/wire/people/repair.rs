@@ -315,7 +315,7 @@ pub(crate) enum RepairQuery<'a> {
     /// [`UserRow`]s from a key on.
     Rows { table: UserTable, from: &'a [u8], limit: u32 },
     /// The name of a blocker, if one of the user's direct rooms from a slot on has it. The head's first thread field is
-    /// the next slot.
+    /// the next slot. The second is 1 if the pair has a direct room in which the user is not blocked.
     Blocker { blocker: PersonId, user: &'a str, from: u32 },
     /// A [`Standing`], or nothing if there is no such room.
     Standing { room: &'a str, user: &'a str },

@@ -10,6 +10,7 @@ use super::remains;
 use crate::chat::Chat;
 use crate::chat::answer::{Page, begin, refuse};
 use crate::chat::ids::{MessageId, Person, RoomId, Seq};
+use crate::chat::people::blocks::Blocker;
 use crate::chat::rows::Tag;
 use crate::chat::rows::packed::Packed as _;
 use crate::chat::rows::people::BlockRow;
@@ -114,6 +115,8 @@ fn find_blocker(
     for (id, _) in rooms.iter().filter(|(id, _)| chat.details(*id).kind() == RoomKind::Direct) {
         let is_blocker = |name: &str, _| person_id(blocked.tenant, name) == *blocker;
         if let Some((name, _)) = chat.roster(source, *id, "", 1, &is_blocker).first() {
+            let is_open = chat.has_open_pair_room(source, Blocker { id: *blocker, name }, blocked.user);
+            page.set_numbers([next.into(), is_open.into()]);
             page.put([name.as_bytes(), &[]]);
             return false;
         }

@@ -106,6 +106,10 @@ impl Procedure<'_> {
         }
 
         steps::carry_out(fleet, &mut sessions, &mut plan);
+        let mut missed = execution::missed_blocks(&plan, || whole_plan(fleet, &evidence, &mut sessions))?;
+        steps::carry_out(fleet, &mut sessions, &mut missed);
+        plan.extend(missed.into_iter().filter(|step| !step.is_repeat()));
+
         await_comparison(fleet, &evidence, &mut sessions, COMPARED_WITHIN);
         match evidence.conclude(&plan, self.is_rejoin, &self.choices.skip).map_err(FleetError::from)? {
             Conclusion::Settle(names) => witnesses::settle(fleet, names)?,
@@ -149,13 +153,17 @@ impl Procedure<'_> {
         evidence: &Evidence,
         sessions: &mut Sessions,
     ) -> Result<Vec<Step>, Failure> {
-        let credentials = fleet.config.credentials(&Overrides::from_process(Vec::new()))?;
-        let own_key = credentials.map(|it| it.signer.public().to_bytes());
-
-        let mut plan = evidence.plan(fleet.log(), sessions, own_key, now());
+        let mut plan = whole_plan(fleet, evidence, sessions)?;
         execution::skip(&mut plan, &self.choices.skip).map_err(FleetError::from)?;
         Ok(plan)
     }
+}
+
+/// The plan without regard to `--skip`.
+fn whole_plan(fleet: &Fleet, evidence: &Evidence, sessions: &mut Sessions) -> Result<Vec<Step>, Failure> {
+    let credentials = fleet.config.credentials(&Overrides::from_process(Vec::new()))?;
+    let own_key = credentials.map(|it| it.signer.public().to_bytes());
+    Ok(evidence.plan(fleet.log(), sessions, own_key, now()))
 }
 
 /// Waits until the edges have compared the shards' blocks, and removed what is left of deleted users.
