@@ -386,3 +386,8 @@ fn a_fork_need_not_keep_an_entry_of_a_view_that_its_source_had_yet_to_join() {
 fn the_late_entry_of_an_earlier_bridge_may_follow_the_one_of_the_rebuilt_bridge() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_061_009_685).unwrap()), None);
 }
+
+#[test]
+fn corruption_may_choose_a_node_without_files_during_a_switch() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_063_000_390).unwrap()), None);
+}

@@ -228,7 +228,10 @@ impl World<'_> {
                 shard == DIRECTORY && replica >= plan.first && !directory.is_established(DIRECTORY, last)
             })
         };
-        self.cluster.faults.spares_files || (self.is_running(Operation::Switch) && is_in_new_directory())
+
+        let has_file = self.processes[place].disk.is_some();
+        self.cluster.faults.spares_files
+            || (has_file && self.is_running(Operation::Switch) && is_in_new_directory())
     }
 
     fn may_destroy(&self, shard: ShardId) -> bool {
