@@ -7,6 +7,7 @@ use super::*;
 use crate::wire::attachments::{AttachmentId, FileRemoval};
 use crate::wire::hex::Hex;
 use crate::wire::people::DeletionMode;
+use crate::wire::people::person_id;
 use crate::wire::people::repair::{Deleted, RemainsPage};
 use crate::wire::rooms::{Guard, KIND_EDIT, fingerprint};
 
