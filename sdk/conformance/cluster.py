@@ -53,7 +53,7 @@ def new_key():
 
 
 def tigerchat(*arguments):
-    done = subprocess.run([BINARY, *arguments], capture_output=True, text=True, timeout=DEADLINE)
+    done = subprocess.run([BINARY, *arguments], capture_output=True, text=True, timeout=DEADLINE, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout
 

@@ -7,9 +7,9 @@ import pytest
 
 pytest.register_assert_rewrite("checks", "cluster", "driver", "views")
 
-from cluster import ROOT, Cluster, new_key, token, wait_until  # noqa: E402
-from driver import Driver  # noqa: E402
-from proxy import Proxy  # noqa: E402
+from cluster import ROOT, Cluster, new_key, token, wait_until
+from driver import Driver
+from proxy import Proxy
 
 SDKS = [pytest.param(name, marks=pytest.mark.xdist_group(name)) for name in ("js", "go", "rust")]
 

@@ -120,7 +120,9 @@ class Node(Process):
 
     def metric(self, name):
         """The sum of its samples."""
-        return sum(map(float, re.findall(rf"^tigerchat_{name}(?:{{.*}})? (.*)$", self.admin("/metrics") or "", re.M)))
+        return sum(
+            map(float, re.findall(rf"^tigerchat_{name}(?:{{.*}})? (.*)$", self.admin("/metrics") or "", re.MULTILINE))
+        )
 
     def add_token(self, user):
         printed = subprocess.check_output([BINARY, "token", user, "--append-to", self.folder / "tokens"], text=True)
@@ -226,7 +228,7 @@ class Redis(Process):
 
     def call(self, *words):
         command = ["redis-cli", "-p", str(self.port), "--no-auth-warning", "-a", self.PASSWORD, *map(str, words)]
-        return subprocess.run(command, text=True, capture_output=True, timeout=PATIENCE).stdout.strip()
+        return subprocess.run(command, text=True, capture_output=True, timeout=PATIENCE, check=False).stdout.strip()
 
 
 class Nginx(Process):

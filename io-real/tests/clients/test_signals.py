@@ -179,7 +179,7 @@ def test_a_client_certificate_the_systems_authorities_and_usual_names_work(
     serve, redis, settings, tmp_path, monkeypatch
 ):
     node, pem, key = serve(), tmp_path / "client.pem", tmp_path / "client.key"
-    make = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=edge".split()
+    make = ["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=edge"]
     subprocess.run([*make, "-out", pem, "-keyout", key], check=True)
     tls = ["--tls-port", str(port_of(settings)), "--tls-ca-cert-file", pem]
     tls += ["--tls-cert-file", node.folder / "tls.pem", "--tls-key-file", node.folder / "tls.key"]

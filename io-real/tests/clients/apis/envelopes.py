@@ -9,6 +9,7 @@ import json
 import re
 import threading
 import time
+from typing import ClassVar
 from urllib.parse import quote, urlencode
 
 import grpc
@@ -19,7 +20,9 @@ from schema import pb
 from servers import PATIENCE, ROOT
 
 JSON_TEXTS = ("body", "meta")
-ERROR_NAMES = dict(re.findall(r"^\| .*?(\d{5}).*?`(\w+)`", (ROOT / "docs/reference/errors.md").read_text(), re.M))
+ERROR_NAMES = dict(
+    re.findall(r"^\| .*?(\d{5}).*?`(\w+)`", (ROOT / "docs/reference/errors.md").read_text(), re.MULTILINE)
+)
 # Each method's members, as the schema has them.
 METHODS = {
     method.name: [field.name for field in method.message_type.fields]
@@ -153,7 +156,7 @@ class Requests:
 
 
 class Rest(Requests):
-    ROUTES = {
+    ROUTES: ClassVar = {
         "whoami": "GET /me",
         "revoke": "POST /revocations",
         "rooms": "GET /inbox",

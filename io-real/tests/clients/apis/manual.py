@@ -30,7 +30,9 @@ FEATURE_PAGES = sorted({path.name for path in PAGES.glob("*.md")} - WITHOUT_EXAM
 def run(command: list[str | Path], folder: Path, **variables: str) -> str:
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     variables = {**os.environ, "PATH": path, "no_proxy": "localhost,127.0.0.1", **variables}
-    done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, timeout=PATIENCE)
+    done = subprocess.run(
+        command, cwd=folder, env=variables, capture_output=True, text=True, timeout=PATIENCE, check=False
+    )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -47,7 +49,7 @@ class Example:
     output: str
 
     @classmethod
-    def of(cls, page: str, replacements: dict[str, object] | None = None) -> "Example":
+    def of(cls, page: str, replacements: dict[str, object] | None = None) -> Example:
         """`replacements` has the test's values for the page's ports and tokens."""
         text = (PAGES / page).read_text()
         if replacements:
@@ -56,7 +58,7 @@ class Example:
         return cls.parse(text)
 
     @classmethod
-    def parse(cls, text: str) -> "Example":
+    def parse(cls, text: str) -> Example:
         opening = text.partition("\n## ")[0]
         introduction = opening.partition("```")[0]
         found = OPENING.match(opening, len(introduction))

@@ -43,7 +43,9 @@ def test_a_majority_signs_what_an_export_holds_and_any_change_is_noticed(cluster
     def verify(content, *flags):
         text = content if isinstance(content, str) else json.dumps(content, indent="\t")
         (tmp_path / "receipt.json").write_text("\ufeff" + text, newline="\r\n")
-        done = subprocess.run([BINARY, "verify", "receipt.json", *flags], cwd=tmp_path, capture_output=True, text=True)
+        done = subprocess.run(
+            [BINARY, "verify", "receipt.json", *flags], cwd=tmp_path, capture_output=True, text=True, check=False
+        )
         return done.returncode, done.stdout + done.stderr
 
     config, (first, second) = ("--config", "operator/tigerchat.toml"), receipt["signatures"]

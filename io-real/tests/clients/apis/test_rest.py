@@ -129,7 +129,7 @@ def test_schemathesis_finds_no_response_that_the_document_lacks(serve, seaweed, 
     (tmp_path / "schemathesis.toml").write_text(
         f'headers = {{ Authorization = "Bearer {token}" }}\n[parameters]\nfloors = "1:1"\n"path.seq" = "2"\n'
     )
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=2 * PATIENCE)
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=2 * PATIENCE, check=False)
     assert done.returncode == 0, done.stdout
     selected = re.search(r"(\d+) selected / (\d+) total", done.stdout)
     assert selected and f"Tested: {int(selected[2]) - 2}\n" in done.stdout, done.stdout

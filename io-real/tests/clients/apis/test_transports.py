@@ -44,7 +44,7 @@ def test_all_transports_see_one_sequence_across_the_loss_of_the_primary(cluster,
     def publish(kind, client):
         while (number := len(sent[kind])) < each:
             # Nobody finishes before the kill.
-            wait_until("the primary is killed", lambda: number < each - 10 or primary.process.poll() is not None)  # noqa: B023
+            wait_until("the primary is killed", lambda: number < each - 10 or primary.process.poll() is not None)
             body = {"via": kind.__name__, "number": number}
             sent[kind].append((client.publish("all", body, json.dumps(body)), body))
         return True
@@ -55,7 +55,7 @@ def test_all_transports_see_one_sequence_across_the_loss_of_the_primary(cluster,
 
     with ThreadPoolExecutor(len(sent) + len(seen)) as threads:
         jobs = [(kind, lambda client, kind=kind: publish(kind, client)) for kind in sent]
-        jobs += [(kind, lambda client, kind=kind, at=dict(): subscribe(kind, at, client)) for kind in seen]  # noqa: B006, C408
+        jobs += [(kind, lambda client, kind=kind, at=dict(): subscribe(kind, at, client)) for kind in seen]  # noqa: C408
         running = [threads.submit(with_failover, kind, order, token, work) for kind, work in jobs]
         wait_until("all are under way", lambda: all(len(so_far) >= 5 for so_far in [*sent.values(), *seen.values()]))
         primary.process.kill()

@@ -134,7 +134,7 @@ def test_a_wrong_setting_is_refused_without_showing_a_secret(serve):
     ]:
         config.write_text(original)
         node.configure(f'[tenants.default.webhooks.a]\nsecret_file = "secret"\n{settings}', secret=text)
-        done = subprocess.run([BINARY, "check-config", "--config", config], capture_output=True, text=True)
+        done = subprocess.run([BINARY, "check-config", "--config", config], capture_output=True, text=True, check=False)
         assert done.returncode != 0 and re.search(expected, done.stderr), done.stderr
         assert secret[6:20] not in done.stderr and "hunter2" not in done.stderr
 
@@ -142,7 +142,7 @@ def test_a_wrong_setting_is_refused_without_showing_a_secret(serve):
 def ctl(node: Node, *arguments: str) -> subprocess.CompletedProcess[str]:
     config = node.folder.parent / "operator/tigerchat.toml"
     command = [BINARY, "ctl", "webhooks", *arguments, "--json", "--yes", "--config", config]
-    return subprocess.run(command, capture_output=True, text=True)
+    return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
 def listed(node: Node, *arguments: str) -> list[tuple[str, str, str, int]]:
@@ -170,7 +170,9 @@ def test_an_operator_lists_skips_and_replays_a_failed_event_across_a_restart(ser
     wait_until("it is listed", lambda: listed(node, "list") == [("team", "2", "failing", 400)])
     wait_until("it is counted", lambda: node.metric("webhook_failing_rooms") == 1)
     status = [BINARY, "ctl", "status", "--config", node.folder.parent / "operator/tigerchat.toml"]
-    wait_until("status names it", lambda: b"webhook test of" in subprocess.run(status, capture_output=True).stdout)
+    wait_until(
+        "status names it", lambda: b"webhook test of" in subprocess.run(status, capture_output=True, check=False).stdout
+    )
     assert re.search(r'18014.*room="?team"? seq=2', node.log.read_text())
     for event in (["test", "team", "3"], ["other", "team", "2"], ["x" * 300, "y" * 300, "2"]):
         assert "18015" in ctl(node, "skip", *event).stderr

@@ -250,6 +250,6 @@ def test_a_wrong_setting_is_named(tmp_path, seaweed, old, new, expected):
         path = site["a"].folder / "tigerchat.toml"
         path.write_text(path.read_text().replace(old, new))
         done = subprocess.run(
-            [BINARY, "check-config", "--config", path], capture_output=True, text=True, timeout=PATIENCE
+            [BINARY, "check-config", "--config", path], capture_output=True, text=True, timeout=PATIENCE, check=False
         )
         assert done.returncode != 0 and expected in done.stderr, done.stderr

@@ -34,7 +34,7 @@ STORAGE = '[storage]\ndriver = "vfs"\ngraphroot = "/var/lib/containers/storage"\
 
 def attempt(*command: object, **options) -> subprocess.CompletedProcess:
     options = {"input": "", "timeout": 3 * PATIENCE, **options}
-    return subprocess.run(list(map(str, command)), capture_output=True, text=True, **options)
+    return subprocess.run(list(map(str, command)), capture_output=True, text=True, **options, check=False)
 
 
 def run(*command: object, code: int = 0, **options) -> str:

@@ -11,7 +11,7 @@ PATHS = {"io_uring": ["--security-opt=seccomp=unconfined"], "threads": []}
 
 def test_write_paths(podman: None, tmp_path: Path) -> None:
     start = ["podman", "run", "--rm", "--user=0", "--network=none", f"--volume={tmp_path}:/tmp"]
-    bench = "tigerchat bench --dev --windows 1 --seconds 2 --runs 1 --json".split()
+    bench = ["tigerchat", "bench", "--dev", "--windows", "1", "--seconds", "2", "--runs", "1", "--json"]
     rounds = [{path: run(*start, *flags, *bench) for path, flags in PATHS.items()} for _ in range(7)]
     for path in PATHS:
         results = [json.loads(printed[path].splitlines()[0]) for printed in rounds]

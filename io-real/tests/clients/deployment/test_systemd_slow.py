@@ -35,7 +35,7 @@ def booted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Host]:
     assert not (root / "bin/kill").exists()
     run(BINARY, "init", root / "srv/files", "--size=dev", "--node=a=127.0.0.1")
     unpack(root / "srv/files/archive")
-    flags = "--boot --private-network --register=no --keep-unit --link-journal=no --console=passive".split()
+    flags = ["--boot", "--private-network", "--register=no", "--keep-unit", "--link-journal=no", "--console=passive"]
     with contextlib.ExitStack() as stack:
         nspawn = spawn(stack, "systemd-nspawn", *flags, f"--directory={root}", stdin=subprocess.DEVNULL)
         stack.callback(nspawn.wait, PATIENCE)

@@ -38,10 +38,12 @@ STEPS = {
     "java": (
         "",
         # OpenAPI Generator writes a project of its own.
-        f"[ -e client/pom.xml ] || cp pom.xml client\n"
-        f"{MAVEN} -f client {DEPENDENCY}:copy-dependencies -DoutputDirectory=$PWD/lib >&2\n"
-        "javac -cp 'lib/*' -d classes $(find client -name '*.java' -not -path '*/test/*') ${API^}.java\n"
-        "java -cp 'classes:lib/*' ${API^}",
+        (
+            f"[ -e client/pom.xml ] || cp pom.xml client\n"
+            f"{MAVEN} -f client {DEPENDENCY}:copy-dependencies -DoutputDirectory=$PWD/lib >&2\n"
+            "javac -cp 'lib/*' -d classes $(find client -name '*.java' -not -path '*/test/*') ${API^}.java\n"
+            "java -cp 'classes:lib/*' ${API^}"
+        ),
     ),
 }
 

@@ -46,7 +46,7 @@ def proxy(monkeypatch):
 
 def self_signed(folder, host: str, without: str = ""):
     """Runs the manual's command."""
-    command = re.search(r"```sh\n(.*?)```", (ROOT / "docs/operating/outbound.md").read_text(), re.S)[1]
+    command = re.search(r"```sh\n(.*?)```", (ROOT / "docs/operating/outbound.md").read_text(), re.DOTALL)[1]
     subprocess.run(["sh", "-c", command.replace("HOST", host).replace(without, "")], cwd=folder, check=True)
     return folder
 

@@ -12,7 +12,7 @@ from servers import ROOT
 
 UUID = "7e37ee4c-0000-4000-8000-54ecf727bdaa"
 MANUAL = (ROOT / "docs/operating/identity-providers.md").read_text()
-RECIPES = dict(re.findall(r"^## (\w+)\n.*?```toml\n(.*?)```", MANUAL, re.S | re.M))
+RECIPES = dict(re.findall(r"^## (\w+)\n.*?```toml\n(.*?)```", MANUAL, re.DOTALL | re.MULTILINE))
 # The lifetime and claims of a login, and changes that must each be refused.
 SHAPES = {
     "Auth0": (

@@ -41,7 +41,7 @@ def served(port: int) -> x509.Certificate:
 
 
 def run(*arguments: object) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([BINARY, *map(str, arguments)], capture_output=True, text=True, timeout=PATIENCE)
+    return subprocess.run([BINARY, *map(str, arguments)], capture_output=True, text=True, timeout=PATIENCE, check=False)
 
 
 def test_a_secret_that_is_swapped_as_by_a_kubelet_is_served_on_each_port(serve: Serve, tmp_path: Path) -> None:

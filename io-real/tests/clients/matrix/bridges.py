@@ -15,7 +15,9 @@ BRIDGE = os.environ.get("TIGERCHAT_MATRIX", str(ROOT / "services/target/release/
 
 def command(*arguments, code=0, binary=BRIDGE):
     """Standard output or, if a failure is expected, all output."""
-    done = subprocess.run([binary, *map(str, arguments)], capture_output=True, text=True, timeout=2 * PATIENCE)
+    done = subprocess.run(
+        [binary, *map(str, arguments)], capture_output=True, text=True, timeout=2 * PATIENCE, check=False
+    )
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr * (code != 0)
 

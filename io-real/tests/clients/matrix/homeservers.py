@@ -19,7 +19,20 @@ ELSEWHERE = [*ipaddress.ip_network("0.0.0.0/0").address_exclude(ipaddress.ip_net
 def certificate(folder):
     """A self-signed one, which both servers of a federation use and trust."""
     key, pem = folder / "federation.key", folder / "federation.pem"
-    command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=synapse".split()
+    command = [
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "ec",
+        "-pkeyopt",
+        "ec_paramgen_curve:P-256",
+        "-nodes",
+        "-days",
+        "2",
+        "-subj",
+        "/CN=synapse",
+    ]
     command += ["-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", pem]
     subprocess.run(command, check=True, capture_output=True)
     return {"tls_private_key_path": str(key), "tls_certificate_path": str(pem), "federation_custom_ca_list": [str(pem)]}

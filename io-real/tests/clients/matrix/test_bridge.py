@@ -413,7 +413,7 @@ def test_each_message_crosses_once_while_the_bridge_is_killed(site):
 
 def test_the_manual_and_the_alerts_name_the_metrics(site):
     linked(site, "metrics")
-    names = set(re.findall(r"^tigerchat_matrix_(\w+)", site.bridge.admin("/metrics"), re.M))
+    names = set(re.findall(r"^tigerchat_matrix_(\w+)", site.bridge.admin("/metrics"), re.MULTILINE))
     assert names <= set(re.findall(r"`(\w+)`", (ROOT / "docs/reference/matrix.md").read_text()))
     assert names >= set(re.findall(r"tigerchat_matrix_(\w+)", (ROOT / "deploy/prometheus/alerts.yml").read_text()))
 

@@ -276,7 +276,7 @@ def test_a_closed_pipe_is_no_error(site, arguments):
     os.close(reader)
     with open(writer, "wb") as pipe:
         command = [BRIDGE, *arguments, "--config", site.bridge.config]
-        done = subprocess.run(command, stdout=pipe, stderr=subprocess.PIPE, timeout=PATIENCE)
+        done = subprocess.run(command, stdout=pipe, stderr=subprocess.PIPE, timeout=PATIENCE, check=False)
     assert (done.returncode, done.stderr) == (0, b"")
 
 

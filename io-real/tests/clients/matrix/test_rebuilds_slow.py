@@ -188,7 +188,7 @@ def test_an_erasure_that_has_expired_unread_stays_due_until_it_is_settled(site, 
         publish(site, room, "rebuilt")
     admin.find(there, "rebuilt")
     assert f"settle {room}" in site.bridge.run("status")
-    assert re.search(r'^tigerchat_matrix_owed{.*kind="gaps".*} [1-9]', site.bridge.admin("/metrics"), re.M)
+    assert re.search(r'^tigerchat_matrix_owed{.*kind="gaps".*} [1-9]', site.bridge.admin("/metrics"), re.MULTILINE)
     assert "secret" in admin.texts(there)
 
     site.bridge.run("settle", room, "--expired", action)

@@ -16,7 +16,7 @@ ALERTS = yaml.safe_load((DEPLOY / "prometheus/alerts.yml").read_text())["groups"
 
 def samples(text):
     """Values by series, as in `replica_op{shard="1"}`."""
-    return {name: float(value) for name, value in re.findall(r"^tigerchat_(\S+) (\S+)$", text, re.M)}
+    return {name: float(value) for name, value in re.findall(r"^tigerchat_(\S+) (\S+)$", text, re.MULTILINE)}
 
 
 class Writer:

@@ -24,7 +24,7 @@ MANIFESTS = [one for name in FILES for one in yaml.safe_load_all((DEPLOY / "kube
 def test_systemd_accepts_the_unit_and_finds_it_hardened(tmp_path):
     unit = tmp_path / UNIT.name
     unit.write_text(UNIT.read_text().replace("/usr/local/bin/tigerchat", BINARY))
-    verified = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True)
+    verified = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
     assert (verified.returncode, [line for line in verified.stderr.splitlines() if UNIT.name in line]) == (0, [])
     subprocess.run(["systemd-analyze", "security", "--offline=true", "--threshold=15", unit], check=True)
 

@@ -28,7 +28,7 @@ def alert_conditions():
 
 
 def check_with_promtool(text):
-    checked = subprocess.run(["promtool", "check", "metrics"], input=text, text=True, capture_output=True)
+    checked = subprocess.run(["promtool", "check", "metrics"], input=text, text=True, capture_output=True, check=False)
     released = 'tigerchat_edge_request_nanoseconds_total use base unit "seconds" instead of "nanoseconds"'
     assert (checked.stdout + checked.stderr).splitlines() == [released]
 
@@ -80,7 +80,7 @@ def test_promtool_accepts_the_rules_and_each_links_to_a_section():
     subprocess.run(["promtool", "check", "config", DEPLOY / "prometheus/prometheus.yml"], check=True)
     for alert in ALERTS:
         page, section = alert["annotations"]["runbook_url"].split("#")
-        titles = re.findall(r"^## (.*)", (ROOT / page).read_text(), re.M)
+        titles = re.findall(r"^## (.*)", (ROOT / page).read_text(), re.MULTILINE)
         assert section in [title.lower().replace(" ", "-") for title in titles], alert["alert"]
 
 

@@ -19,11 +19,11 @@ def edit(site, name, change):
 
 def without(text, *tables):
     """A configuration without the tables whose names begin like these."""
-    return re.sub(rf"^\[({'|'.join(tables)})\b.*\n([^\[\n].*\n|\n)*", "", text, flags=re.M)
+    return re.sub(rf"^\[({'|'.join(tables)})\b.*\n([^\[\n].*\n|\n)*", "", text, flags=re.MULTILINE)
 
 
 def refused(*arguments):
-    done = subprocess.run([BINARY, *map(str, arguments)], capture_output=True, text=True, timeout=PATIENCE)
+    done = subprocess.run([BINARY, *map(str, arguments)], capture_output=True, text=True, timeout=PATIENCE, check=False)
     assert done.returncode != 0, done.stdout
     return done.stderr
 

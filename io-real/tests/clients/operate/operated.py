@@ -82,7 +82,9 @@ class Site(contextlib.ExitStack):
     def ctl(self, *arguments, code=0, operator="operator"):
         """Standard output or, if a failure is expected, all output."""
         command = self.command(*arguments, operator=operator)
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=2 * PATIENCE)
+        done = subprocess.run(
+            command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=2 * PATIENCE, check=False
+        )
         assert done.returncode == code, done.stdout + done.stderr
         return done.stdout + done.stderr * (code != 0)
 
@@ -90,7 +92,7 @@ class Site(contextlib.ExitStack):
         return [json.loads(line) for line in self.ctl(*arguments, "--json", **options).splitlines()]
 
     def status(self):
-        return json.loads(subprocess.run(self.command("status", "--json"), stdout=subprocess.PIPE).stdout)
+        return json.loads(subprocess.run(self.command("status", "--json"), stdout=subprocess.PIPE, check=False).stdout)
 
     def serving_status(self):
         """The first status in which every shard has a leader. The balancer may be moving one at any time."""

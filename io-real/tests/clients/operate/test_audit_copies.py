@@ -34,7 +34,7 @@ def save_receipt(site, name="a"):
 
 def check_receipt(site):
     command = [BINARY, "verify", "receipt.json", "--config", "operator/tigerchat.toml"]
-    done = subprocess.run(command, cwd=site.folder, capture_output=True, text=True, timeout=PATIENCE)
+    done = subprocess.run(command, cwd=site.folder, capture_output=True, text=True, timeout=PATIENCE, check=False)
     return done.stdout + done.stderr
 
 

@@ -16,7 +16,7 @@ SECRET = "a text that no backup shows"
 
 
 def refused(*arguments):
-    done = subprocess.run([BINARY, *map(str, arguments)], capture_output=True, text=True, timeout=PATIENCE)
+    done = subprocess.run([BINARY, *map(str, arguments)], capture_output=True, text=True, timeout=PATIENCE, check=False)
     assert done.returncode == 1, done.stdout + done.stderr
     return done.stderr
 
@@ -118,7 +118,9 @@ def test_a_survivor_is_backed_up_and_an_empty_node_is_not(tmp_path, shards):
             old.spawn(name)
             node = old[name]
             wait_until("it runs", lambda it=node: it.admin("/livez") or it.process.poll() is not None)
-        done = subprocess.run(old.command("backup", "--to", tmp_path / "last"), capture_output=True, text=True)
+        done = subprocess.run(
+            old.command("backup", "--to", tmp_path / "last"), capture_output=True, text=True, check=False
+        )
         assert done.returncode == 0, done.stderr
         assert len(re.findall(r"on node a .* after op \d+, of 20.* is missing", done.stderr)) == (shards or 1)
         assert "node a wrote" in old.ctl("backup", "a")
@@ -139,7 +141,7 @@ def test_a_backup_takes_what_it_can_and_a_restore_names_the_rest(tmp_path):
         done = json.loads(printed.splitlines()[0])
         assert [it["shard"] for it in done["shards"]] == [1, 3] and done["shards"][1]["node"] == "c"
         assert [it["shard"] for it in done["missing"]] == [2] and re.search("17035 .* lacks shard 2", printed)
-        assert re.search("signed the whole backup.*lacks shard 2", old.ctl("backup", code=1), re.S)
+        assert re.search("signed the whole backup.*lacks shard 2", old.ctl("backup", code=1), re.DOTALL)
     assert "lacks shard-2" in refused_init(tmp_path / "bad", backup, "--old-operator", old.folder / "operator")
     with restored_site(tmp_path / "new", backup, old, "--partial") as new:
         continues(new, histories | {list(histories)[1]: []})

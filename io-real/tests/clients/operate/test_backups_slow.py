@@ -8,7 +8,7 @@ from test_backups import restored_site
 
 
 def children(node):
-    listed = subprocess.run(["pgrep", "--parent", str(node.process.pid)], capture_output=True, text=True)
+    listed = subprocess.run(["pgrep", "--parent", str(node.process.pid)], capture_output=True, text=True, check=False)
     return listed.stdout.split()
 
 

@@ -132,7 +132,9 @@ def test_a_destructive_command_asks_first(site, answer):
     assert "--yes" in site.ctl(*erase, code=1)
     keyboard, terminal = pty.openpty()
     os.write(keyboard, f"{answer}\n".encode())
-    done = subprocess.run(site.command(*erase), stdin=terminal, capture_output=True, text=True, timeout=PATIENCE)
+    done = subprocess.run(
+        site.command(*erase), stdin=terminal, capture_output=True, text=True, timeout=PATIENCE, check=False
+    )
     os.close(keyboard)
     os.close(terminal)
     assert f"Erase message 1 of room {answer}" in done.stderr and done.returncode == (answer == "n")

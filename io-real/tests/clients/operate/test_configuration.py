@@ -23,7 +23,7 @@ def site(tmp_path_factory):
 
 
 def swap_ids(text):
-    return re.sub(r"^id = (20|21)$", lambda found: f"id = {41 - int(found[1])}", text, flags=re.M)
+    return re.sub(r"^id = (20|21)$", lambda found: f"id = {41 - int(found[1])}", text, flags=re.MULTILINE)
 
 
 def test_one_command_adds_a_tenant_to_all_edges(site):
@@ -190,7 +190,7 @@ def test_after_an_import_the_files_need_only_their_own_node(site):
     for name, node in site.nodes.items():
         others = [f"nodes.{other}" for other in (*site.nodes, "operator") if other != name]
         edit(site, name, lambda text, others=others: without(text, "tenants", *others))
-        assert re.search("operator stays trusted.*reloaded", node.reload(), re.S)
+        assert re.search("operator stays trusted.*reloaded", node.reload(), re.DOTALL)
     wipe(site, "e")
     accepts(site["e"], site["a"].mint("ada"))
     site.ctl("wait")
@@ -234,7 +234,9 @@ def test_a_conversion_asks_on_a_terminal_and_a_held_release_delays_new_changes(t
             assert "16023" in site.ctl("shards", code=1)
             keyboard, terminal = pty.openpty()
             os.write(keyboard, answer)
-            done = subprocess.run(site.command("shard", "add"), stdin=terminal, capture_output=True, timeout=PATIENCE)
+            done = subprocess.run(
+                site.command("shard", "add"), stdin=terminal, capture_output=True, timeout=PATIENCE, check=False
+            )
             os.close(keyboard)
             os.close(terminal)
             assert done.returncode == code and b"permanent" in done.stderr, done

@@ -105,7 +105,7 @@ def test_the_balancer_explains_its_plan_and_a_drain_covers_every_shard(site):
     assert site.rows("rebalance", "--pause", "--prefer-zone", "")[0]["preferred_zone"] is None
 
     site.ctl("drain", "b")
-    assert re.search(r"^b +drained +west +\d +0 ", site.ctl("status", code=1), re.M)
+    assert re.search(r"^b +drained +west +\d +0 ", site.ctl("status", code=1), re.MULTILINE)
     assert re.search(r"16018 .* shard 0: a quorum needs 2", site.ctl("drain", "c", code=1))
     site.stop("b")
     file, key = next(site["b"].folder.glob("data/shard-2-*")), ("--key", site["b"].folder / "master.key")
@@ -144,7 +144,7 @@ def test_a_whole_cluster_is_backed_up_and_restored(site, tmp_path):
 
         def restore(name, *flags, code=0):
             command = [BINARY, "restore", "--from", backup, "--config", restored[name].folder / "tigerchat.toml"]
-            done = subprocess.run([*command, *flags], capture_output=True, text=True, timeout=PATIENCE)
+            done = subprocess.run([*command, *flags], capture_output=True, text=True, timeout=PATIENCE, check=False)
             assert done.returncode == code, done.stderr
             return done.stdout + done.stderr
 

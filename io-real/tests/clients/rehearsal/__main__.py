@@ -11,7 +11,19 @@ from rehearsal.options import parse_options
 
 # Every process, mount and link of the run ends with these namespaces. The shell stays to reap orphans.
 IN_NAMESPACES = [
-    *"setpriv --pdeathsig KILL unshare --net --mount --pid --mount-proc --kill-child bash -ec".split(),
+    *[
+        "setpriv",
+        "--pdeathsig",
+        "KILL",
+        "unshare",
+        "--net",
+        "--mount",
+        "--pid",
+        "--mount-proc",
+        "--kill-child",
+        "bash",
+        "-ec",
+    ],
     'ip link set lo up; "$@"; exit',
     "rehearsal",
 ]
@@ -38,7 +50,7 @@ def main(scratch: Path) -> int:
     folder.mkdir(parents=True, exist_ok=True)
     decided = [f"--seed={options.seed}", f"--folder={folder}", f"--installed={installed.folder}"]
     command = [*IN_NAMESPACES, sys.executable, "-u", "-m", "rehearsal.run", *sys.argv[1:], *decided]
-    return subprocess.run(command, env=os.environ | installed.environment).returncode
+    return subprocess.run(command, env=os.environ | installed.environment, check=False).returncode
 
 
 with tempfile.TemporaryDirectory(prefix="tigerchat-") as temporary:

@@ -16,23 +16,23 @@ if TYPE_CHECKING:
 TENANT = "default"
 
 
-def send(planted: "Planted", room: str) -> Ack:
+def send(planted: Planted, room: str) -> Ack:
     subject: dict[str, Any] = {"tenant": TENANT, "room": room, "marker": planted.record.new_marker()}
     planted.record.add(Attempt(**subject, user="backend", sdk="http"))
     receipt = planted.stage.call(TENANT, "publish", room=room, body={"text": subject["marker"]})
     return planted.record.add(Ack(**subject, seq=int(receipt["seq"])))
 
 
-def encrypted_messages(planted: "Planted") -> list[Text]:
+def encrypted_messages(planted: Planted) -> list[Text]:
     texts = Expected(planted.record).texts.values()
     return [text for text in texts if text.is_encrypted and text.must_exist and not text.attempt.edits]
 
 
-def messages_by_place(planted: "Planted", encrypted: Text) -> dict[str, Ack]:
+def messages_by_place(planted: Planted, encrypted: Text) -> dict[str, Ack]:
     return {"devices": encrypted.ack, "Matrix": send(planted, LINKED), "the peer": send(planted, GLOBAL)}
 
 
-def missing_copies(planted: "Planted") -> list[Failure]:
+def missing_copies(planted: Planted) -> list[Failure]:
     """A message in each kind of room is erased without the record's knowledge."""
     messages = messages_by_place(planted, encrypted_messages(planted)[0])
     for ack in messages.values():
@@ -40,7 +40,7 @@ def missing_copies(planted: "Planted") -> list[Failure]:
     return [Failure("delivery", place, ack.marker) for place, ack in messages.items()]
 
 
-def surviving_copies(planted: "Planted") -> list[Failure]:
+def surviving_copies(planted: Planted) -> list[Failure]:
     """A user in each kind of room is told that a message is erased, but the cluster never gets the command."""
     messages = messages_by_place(planted, encrypted_messages(planted)[1])
     for ack in messages.values():
@@ -48,7 +48,7 @@ def surviving_copies(planted: "Planted") -> list[Failure]:
     return [Failure("erasure", place, ack.marker) for place, ack in messages.items()]
 
 
-def repeated_event(planted: "Planted") -> list[Failure]:
+def repeated_event(planted: Planted) -> list[Failure]:
     """A text that crosses to Matrix is posted there again."""
     (link,) = planted.record.all(Link, room=LINKED)
     ack = send(planted, LINKED)
@@ -56,7 +56,7 @@ def repeated_event(planted: "Planted") -> list[Failure]:
     return [Failure("delivery", "Matrix", ack.marker)]
 
 
-def stray_matrix_user(planted: "Planted") -> list[Failure]:
+def stray_matrix_user(planted: Planted) -> list[Failure]:
     """A Matrix user is added to a private linked room without the record's knowledge."""
     user = f"@{OUTSIDER}:{planted.stage.homeserver.name}"
     planted.stage.call(TENANT, "member_set", room=PRIVATE, user=user)
@@ -64,7 +64,7 @@ def stray_matrix_user(planted: "Planted") -> list[Failure]:
     return [Failure("access", "subscriptions", user)]
 
 
-def stray_device(planted: "Planted") -> list[Failure]:
+def stray_device(planted: Planted) -> list[Failure]:
     """A user with a device is added to an encrypted room without the record's knowledge."""
     (room,) = planted.record.all(Room, room=BOARD)
     added = int(planted.stage.call(room.tenant, "member_set", room=BOARD, user=VISITOR)["seq"])

@@ -48,7 +48,7 @@ class Mesh(LongLink):
 
     def device(self, name, peer):
         with self.inside(name):
-            end = self.enter_context(open("/dev/net/tun", "r+b", buffering=0)).fileno()
+            end = self.enter_context(open("/dev/net/tun", "r+b", buffering=0)).fileno()  # noqa: SIM115
             fcntl.ioctl(end, TUNSETIFF, struct.pack("16sH", f"to{peer}".encode(), TUN_WITHOUT_HEADER))
             ip(f"link set to{peer} mtu 60000 txqueuelen 20000 up")
             ip(f"route add {self.hosts[peer]} dev to{peer} src {self.hosts[name]}")

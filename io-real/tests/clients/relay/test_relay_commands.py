@@ -164,7 +164,7 @@ def test_one_relay_carries_both_directions_and_logs_no_secret(pair, config):
     assert json.loads(relay.log.read_text().splitlines()[-1])["message"] == "the relay has stopped"
     assert not re.search("eyJ|private words|batch", relay.log.read_text())
     subprocess.run(["promtool", "check", "metrics"], input=metrics, text=True, check=True)
-    names = set(re.findall(r"^tigerchat_relay_(\w+)", metrics, re.M))
+    names = set(re.findall(r"^tigerchat_relay_(\w+)", metrics, re.MULTILINE))
     assert names <= set(re.findall(r"`(\w+)`", (ROOT / "docs/operating/relay.md").read_text()))
     assert names >= set(re.findall(r"tigerchat_relay_(\w+)", (ROOT / "deploy/prometheus/alerts.yml").read_text()))
 

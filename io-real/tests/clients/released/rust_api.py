@@ -30,7 +30,7 @@ class Item:
         self.name = self.json["name"]
         ((self.kind, self.inner),) = self.json["inner"].items()
 
-    def children(self, ids: list[int | None]) -> list["Item"]:
+    def children(self, ids: list[int | None]) -> list[Item]:
         return [Item(self.crate, it) for it in ids if str(it) in self.crate["index"]]
 
     def is_exhaustive(self) -> bool:

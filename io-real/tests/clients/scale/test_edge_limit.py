@@ -23,7 +23,7 @@ class WaitingEdge(Node):
 
 def capacity(node, *flags):
     command = [BINARY, "capacity", "--json", "--config", node.folder.parent / "operator/tigerchat.toml", *flags]
-    return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
+    return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE, check=False)
 
 
 def edges(node, *flags):

@@ -17,7 +17,7 @@ SEARCH = os.environ.get("TIGERCHAT_SEARCH", str(ROOT / "services/target/release/
 
 def command(*arguments, code=0, binary=SEARCH):
     """Standard output or, if a failure is expected, all output."""
-    done = subprocess.run([binary, *map(str, arguments)], capture_output=True, text=True, timeout=PATIENCE)
+    done = subprocess.run([binary, *map(str, arguments)], capture_output=True, text=True, timeout=PATIENCE, check=False)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr * (code != 0)
 

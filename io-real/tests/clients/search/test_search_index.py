@@ -94,8 +94,8 @@ def test_a_restart_resumes_and_another_cluster_rebuilds(tmp_path, dev):
     with service.spawn():
         finds("note one", "note two")
         assert service.metric("search_rebuilds_total") == 0
-        names = set(re.findall(r"^# TYPE tigerchat_search_(\w+)", service.admin("/metrics"), re.M))
-        assert names == set(re.findall(r"^\| `(\w+)` \| (?:gauge|counter|histogram)", manual(), re.M))
+        names = set(re.findall(r"^# TYPE tigerchat_search_(\w+)", service.admin("/metrics"), re.MULTILINE))
+        assert names == set(re.findall(r"^\| `(\w+)` \| (?:gauge|counter|histogram)", manual(), re.MULTILINE))
         first.__exit__()
         status, reply, headers = post(service.port, "demo:bob", {"query": "note"})
         assert (status, reply["error"]["name"], headers["Retry-After"]) == (503, "search_unavailable", "1")

@@ -41,7 +41,7 @@ def set_in(site, name, section, line):
 
 
 def output(site, *arguments):
-    done = subprocess.run(site.command(*arguments), capture_output=True, text=True, timeout=2 * PATIENCE)
+    done = subprocess.run(site.command(*arguments), capture_output=True, text=True, timeout=2 * PATIENCE, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout + done.stderr
 
@@ -146,7 +146,7 @@ def test_a_standby_without_the_webhook_is_named_before_and_after_a_switch(tmp_pa
         assert "tigerctl recover" not in added
         site.heals()
         assert len(site.copies()["differences"]) == 2
-        shown = subprocess.run(site.command("region", "status"), stdout=subprocess.PIPE, text=True).stdout
+        shown = subprocess.run(site.command("region", "status"), stdout=subprocess.PIPE, text=True, check=False).stdout
         for printed in (added, shown, output(site, "region", "switch", "west")):
             assert all(f"warning: {text}" in printed for text in texts), printed
 

@@ -73,7 +73,7 @@ def test_rewriting_the_only_replica_asks_for_a_backup_on_a_terminal(site):
         keyboard, terminal = pty.openpty()
         os.write(keyboard, answer)
         rotate = [BINARY, "key", "rotate", file, "--key", site["a"].folder / "master.key", "--begin"]
-        done = subprocess.run(rotate, stdin=terminal, capture_output=True, text=True, timeout=PATIENCE)
+        done = subprocess.run(rotate, stdin=terminal, capture_output=True, text=True, timeout=PATIENCE, check=False)
         os.close(keyboard)
         os.close(terminal)
         assert done.returncode == code and "backup" in done.stderr

@@ -34,7 +34,7 @@ class LargeSite(Site):
     def long_ctl(self, *arguments):
         """Runs a command whose duration grows with the cluster."""
         command = self.command(*arguments, "--timeout", f"{10 * PATIENCE}s")
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stdout + done.stderr
 
     def steps(self, kind):

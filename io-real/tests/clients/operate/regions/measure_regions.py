@@ -9,6 +9,7 @@ import statistics
 import subprocess
 import tempfile
 import time
+from itertools import pairwise
 from pathlib import Path
 
 from two_regions import MAIN, WEST, LongLink, Regions
@@ -49,7 +50,7 @@ def pause(site, *arguments):
     writer.advances()
     writer.finish()
     times = [sum(it) for it in writer.latencies]
-    return round(max(later - earlier for earlier, later in zip(times, times[1:], strict=False)), 2), took
+    return round(max(later - earlier for earlier, later in pairwise(times)), 2), took
 
 
 def standby(site):
@@ -70,7 +71,9 @@ def seeding(site):
 
 
 def disk_kib(site, name):
-    return int(subprocess.run(["du", "-sk", site[name].folder / "data"], capture_output=True).stdout.split()[0])
+    return int(
+        subprocess.run(["du", "-sk", site[name].folder / "data"], capture_output=True, check=False).stdout.split()[0]
+    )
 
 
 def promotion(site):
@@ -104,12 +107,15 @@ def main():
     parser.add_argument("--round-trip", type=float, default=0.150, help="between the regions, in seconds")
     parser.add_argument("--size", default="dev", help="of the data files")
     args = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, LongLink(args.round_trip) as link:
-        with Regions(Path(folder), link, shards=1, size=args.size) as site:
-            site.start()
-            if args.part != "splits":
-                site.install_west()
-            parts[args.part](site)
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        LongLink(args.round_trip) as link,
+        Regions(Path(folder), link, shards=1, size=args.size) as site,
+    ):
+        site.start()
+        if args.part != "splits":
+            site.install_west()
+        parts[args.part](site)
 
 
 if __name__ == "__main__":

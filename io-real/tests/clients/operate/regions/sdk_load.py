@@ -20,7 +20,9 @@ def build_drivers(folder):
     subprocess.run(["go", "build", "-o", folder / "driver", "./internal/driver"], cwd=ROOT / "sdk/go", check=True)
     if not (rust := os.environ.get("TIGERCHAT_RUST_DRIVER")):
         subprocess.run(
-            "cargo build --locked --profile test --workspace --example conformance".split(), cwd=ROOT, check=True
+            ["cargo", "build", "--locked", "--profile", "test", "--workspace", "--example", "conformance"],
+            cwd=ROOT,
+            check=True,
         )
         rust = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/examples/conformance"
     return [["node", ROOT / "sdk/js/test/conformance-driver.js"], [folder / "driver"], [rust]]

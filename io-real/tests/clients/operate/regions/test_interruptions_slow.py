@@ -31,7 +31,7 @@ def occurrences(site, text):
 
 def attempt(site, *arguments):
     command = site.command(*arguments, "--timeout", "10s")
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, timeout=2 * PATIENCE)
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, timeout=2 * PATIENCE, check=False)
     return done.returncode == 0
 
 

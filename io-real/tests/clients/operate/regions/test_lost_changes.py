@@ -46,7 +46,7 @@ def answer_on_terminal(site, answer, *arguments):
     with open(keyboard), open(terminal):
         os.write(keyboard, answer)
         return subprocess.run(
-            site.command(*arguments), stdin=terminal, capture_output=True, text=True, timeout=PATIENCE
+            site.command(*arguments), stdin=terminal, capture_output=True, text=True, timeout=PATIENCE, check=False
         )
 
 

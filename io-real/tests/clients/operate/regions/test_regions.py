@@ -136,5 +136,5 @@ def test_a_standby_takes_over_with_and_without_loss(tmp_path):
         site.publish_everywhere("three", 3, "x")
         site.expect("one", "two", "three")
         recorded = {action["command"] for name in MAIN + WEST for action in site.actions(name)}
-        steps = "add switch promote reapply rejoin remove".split()
+        steps = ["add", "switch", "promote", "reapply", "rejoin", "remove"]
         assert {f"region-{step}" for step in steps} | {"lost-export"} <= recorded

@@ -49,7 +49,9 @@ class Regions(Fragile):
         wait_until("the mirrors are open", lambda: all(it["op"] for it in self.copies()["shards"][0]["mirrors"]))
 
     def copies(self):
-        return json.loads(subprocess.run(self.command("region", "status", "--json"), stdout=subprocess.PIPE).stdout)
+        return json.loads(
+            subprocess.run(self.command("region", "status", "--json"), stdout=subprocess.PIPE, check=False).stdout
+        )
 
 
 class LongLink(contextlib.ExitStack):
@@ -63,7 +65,7 @@ class LongLink(contextlib.ExitStack):
         self.hub, self.sides, ends = self.create(), [], []
         for at, host in enumerate(self.hosts):
             self.sides.append(self.create())
-            ends.append(self.enter_context(open("/dev/net/tun", "r+b", buffering=0)).fileno())
+            ends.append(self.enter_context(open("/dev/net/tun", "r+b", buffering=0)).fileno())  # noqa: SIM115
             fcntl.ioctl(ends[-1], TUNSETIFF, struct.pack("16sH", b"far", TUN_WITHOUT_HEADER))
             ip(f"link add near type veth peer name side{at} netns /proc/{os.getpid()}/fd/{self.hub}")
             ip(f"address add {host}/24 dev near", "link set near up", "link set far mtu 60000 txqueuelen 20000 up")

@@ -22,7 +22,7 @@ def split(site, *flags, tenant="default", **options):
 def shards_with(site, text):
     """The shards that have a file with this text."""
     files = [path for name in site.nodes for path in site.files(name)]
-    found = subprocess.run(["grep", "-lF", text, *files], capture_output=True, text=True).stdout.split()
+    found = subprocess.run(["grep", "-lF", text, *files], capture_output=True, text=True, check=False).stdout.split()
     return {int(path.rsplit("-", 3)[1]) if "/shard-" in path else 1 for path in found}
 
 

@@ -6,6 +6,7 @@ import os
 import time
 import tomllib
 from pathlib import Path
+from typing import Self
 
 from relays import Region
 from two_regions import MAIN, WEST, Regions
@@ -64,7 +65,7 @@ class Stage(contextlib.ExitStack):
         self.is_old = is_old
         self.active = "main"
 
-    def __enter__(self) -> "Stage":
+    def __enter__(self) -> Self:
         try:
             self.start()
         except BaseException:

@@ -6,6 +6,7 @@ import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Self
 
 from servers import wait_until
 
@@ -18,7 +19,7 @@ class SmallDisk(contextlib.AbstractContextManager):
     # The node's data folder. As a mount point, it can be emptied, but not removed or renamed.
     path: Path
 
-    def __enter__(self) -> "SmallDisk":
+    def __enter__(self) -> Self:
         self.path.mkdir(exist_ok=True)
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={SIZE_MIB}m,mode=700", "tmpfs", self.path], check=True)
         return self
@@ -40,4 +41,4 @@ class SmallDisk(contextlib.AbstractContextManager):
         wait_until("the volume has shrunk", lambda: self.resize(shutil.disk_usage(self.path).used))
 
     def resize(self, size: int) -> bool:
-        return subprocess.run(["mount", "-o", f"remount,size={size}", self.path]).returncode == 0
+        return subprocess.run(["mount", "-o", f"remount,size={size}", self.path], check=False).returncode == 0

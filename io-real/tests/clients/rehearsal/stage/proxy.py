@@ -12,7 +12,18 @@ from pathlib import Path
 from servers import PATIENCE, ROOT, Member, configure_nginx, wait_until
 
 HOST = "127.0.0.1"
-NEW_CERTIFICATE = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90".split()
+NEW_CERTIFICATE = [
+    "openssl",
+    "req",
+    "-x509",
+    "-newkey",
+    "ec",
+    "-pkeyopt",
+    "ec_paramgen_curve:P-256",
+    "-nodes",
+    "-days",
+    "90",
+]
 
 
 class Proxy(contextlib.AbstractContextManager):

@@ -36,11 +36,13 @@ def restored_copy(stage: Stage, backup: Path) -> Iterator[Site]:
     It holds its webhooks only because the old operator's file has `node.refuse_unsafe`.
     """
     flags = ["--restore", backup, "--old-operator", stage.site.folder / "operator", "--timeouts", TIMEOUTS]
-    with tempfile.TemporaryDirectory(prefix="copy-", dir=stage.folder) as folder:
-        with Site(Path(folder), "a", size=None, flags=flags) as copy:
-            copy["a"].log = stage.folder / "copy.log"
-            stage.configure_edge(copy["a"])
-            yield copy.start()
+    with (
+        tempfile.TemporaryDirectory(prefix="copy-", dir=stage.folder) as folder,
+        Site(Path(folder), "a", size=None, flags=flags) as copy,
+    ):
+        copy["a"].log = stage.folder / "copy.log"
+        stage.configure_edge(copy["a"])
+        yield copy.start()
 
 
 def back_up_and_restore(stage: Stage, record: Record, random: Random) -> None:

@@ -116,7 +116,9 @@ def rejoin(stage: Stage, entries: Path) -> str:
 
     arguments = ["rejoin", stage.standby, "--out", entries]
     command = stage.site.command("region", *arguments, "--timeout", f"{PATIENCE}s")
-    first = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=3 * PATIENCE)
+    first = subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=3 * PATIENCE, check=False
+    )
     if first.returncode == 0:
         return first.stdout
 
@@ -151,7 +153,9 @@ def clean_up(stage: Stage) -> None:
 
     def is_settled() -> bool:
         command = site.command("attachments", "check", "--remove-unknown", "--yes")
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=3 * PATIENCE)
+        done = subprocess.run(
+            command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=3 * PATIENCE, check=False
+        )
         assert done.returncode == 0 or "a peer may still return" in done.stderr, done.stdout + done.stderr
         return done.returncode == 0
 

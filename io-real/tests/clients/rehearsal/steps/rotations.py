@@ -59,7 +59,9 @@ def rotate_encryption_keys(site: Fragile, name: str, random: Random) -> None:
         for path in site.files(name):
             flags = [] if path == offline else ["--begin"]
             command = [BINARY, "key", "rotate", path, "--key", master, *flags]
-            done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=PATIENCE)
+            done = subprocess.run(
+                command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=PATIENCE, check=False
+            )
             assert done.returncode == 0, done.stderr
 
 

@@ -22,7 +22,7 @@ def split(stage: Stage, record: Record, random: Random) -> None:
 
     selection = random.choice([f"--shard={source}", f"--room={room.room}"])
     command = stage.site.command("tenant", "split", room.tenant, selection, "--yes", f"--timeout={SPLIT_SECONDS}s")
-    done = subprocess.run(command, capture_output=True, text=True, timeout=SPLIT_SECONDS + PATIENCE)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=SPLIT_SECONDS + PATIENCE, check=False)
     assert done.returncode == 0, done.stderr[-1000:]
 
     added = {it["shard"] for it in ranges_of(stage, room.tenant)} - {it["shard"] for it in before}

@@ -60,7 +60,7 @@ def release_of(cluster: Fragile, shard: int) -> int:
     command = cluster.command("members", "--shard", shard, "--json")
 
     def printed() -> bytes:
-        done = subprocess.run(command, capture_output=True, timeout=PATIENCE)
+        done = subprocess.run(command, capture_output=True, timeout=PATIENCE, check=False)
         return done.stdout if done.returncode == 0 else b""
 
     return json.loads(wait_until(f"shard {shard} shows its members", printed).splitlines()[0])["release"]

@@ -41,7 +41,7 @@ class MatrixUser(Author):
         def respond() -> Response | None:
             try:
                 response = Response(*self.account.request(method, ["rooms", self.links[room], *path], body, **query))
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return None
             return response if response.status < HTTPStatus.INTERNAL_SERVER_ERROR else None
 
