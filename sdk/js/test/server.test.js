@@ -44,7 +44,6 @@ for (const [algorithm, type, options] of [["EdDSA", "ed25519"], ["ES256", "ec", 
 
 test("a key file of `tigerchat init` and a secret's file are used as they are", () => {
   const { privateKey, publicKey } = generateKeyPairSync("ed25519");
-  // Node 20 can deadlock if it collects garbage while it exports a generated key as JWK.
   const seed = privateKey.export({ type: "pkcs8", format: "der" }).subarray(-32).toString("hex");
   const token = split(mintToken({ user: "ada", key: `ed25519-secret ${seed}\n` }));
   assert.ok(verify(null, token.signed, publicKey, token.signature));

@@ -1,4 +1,4 @@
-// A WebSocket client on node:http, because Node.js 20 has no global one.
+// A WebSocket client on node:http, because the global one takes no TLS options.
 import { createHash, randomBytes } from "node:crypto";
 import { request as httpRequest } from "node:http";
 import { request as httpsRequest } from "node:https";
