@@ -23,7 +23,7 @@ jobs:
     timeout-minutes: 60
     # The checks install Debian packages and create network namespaces, so they run as root in a privileged container.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v4
@@ -36,10 +36,13 @@ jobs:
           init-shell: none
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
       - uses: actions/setup-go@v5
         with:
-          go-version: stable
+          go-version-file: sdk/go/go.mod
           cache: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
@@ -48,5 +51,5 @@ jobs:
           path: |
             /usr/local/cargo/registry
             target
-          key: ${{ matrix.groups }}-rust-1.95-${{ hashFiles('**/Cargo.lock', 'Cargo.toml', '.cargo/*.toml') }}
+          key: ${{ matrix.groups }}-rust-1.100-${{ hashFiles('**/Cargo.lock', 'Cargo.toml', '.cargo/*.toml') }}
       - run: .ci/run ${{ matrix.groups }}

@@ -11,7 +11,7 @@ permissions:
 jobs:
   swarm:
     runs-on: ubuntu-latest
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     strategy:
       fail-fast: false
       matrix:
@@ -51,7 +51,7 @@ jobs:
     needs: swarm
     if: ${{ !cancelled() }}
     runs-on: ubuntu-latest
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     env:
       NIGHTLY_START: ${{ github.run_number }}000000
       NIGHTLY_PARTS: merged
@@ -73,7 +73,7 @@ jobs:
     timeout-minutes: 180
     # The rehearsal makes namespaces and mounts.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v4
@@ -87,10 +87,13 @@ jobs:
           init-shell: none
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
       - uses: actions/setup-go@v5
         with:
-          go-version: stable
+          go-version-file: sdk/go/go.mod
           cache: false
       - run: .ci/nightly
         env:
@@ -110,7 +113,7 @@ jobs:
   bugs:
     runs-on: ubuntu-latest
     timeout-minutes: 360
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     strategy:
       fail-fast: false
       matrix:
@@ -133,7 +136,7 @@ jobs:
     timeout-minutes: 360
     # The deployment tests start containers of their own.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v4
@@ -147,10 +150,13 @@ jobs:
           init-shell: none
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
       - uses: actions/setup-go@v5
         with:
-          go-version: stable
+          go-version-file: sdk/go/go.mod
           cache: false
       - run: rustup component add clippy
       - run: rustup target add aarch64-unknown-linux-gnu

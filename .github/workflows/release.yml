@@ -13,7 +13,7 @@ jobs:
     timeout-minutes: 120
     # The image is built and run inside this container.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v4
@@ -24,7 +24,7 @@ jobs:
           init-shell: none
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       - run: rustup target add aarch64-unknown-linux-gnu
       - run: .ci/release "$GITHUB_REF_NAME"
       - run: .ci/containers target/x86_64-unknown-linux-gnu/release/tigerchat

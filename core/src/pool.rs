@@ -199,7 +199,7 @@ impl FreeList {
     /// Allocates a buffer, unless the class has reached its limit.
     fn make(self: &Arc<Self>) -> Option<Arc<Buffer>> {
         let one_less = |unallocated: usize| unallocated.checked_sub(1);
-        self.unallocated.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).ok()?;
+        self.unallocated.try_update(Ordering::Relaxed, Ordering::Relaxed, one_less).ok()?;
         let Class { size, .. } = self.class;
         let slack = if size >= ALIGNMENT { ALIGNMENT } else { 0 };
         let bytes = vec![0; size + slack];

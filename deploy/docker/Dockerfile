@@ -18,7 +18,7 @@ COPY bin /usr/local/bin
 FROM scratch AS source
 COPY . /source
 
-FROM docker.io/library/rust:1.95-bookworm AS build
+FROM docker.io/library/rust:1.100-bookworm AS build
 WORKDIR /source
 COPY --from=source /source .
 RUN triple="$(rustc --print host-tuple)" \

@@ -101,7 +101,7 @@ pub fn superblock_inside(bytes: &[u8]) {
         }
     }
     let mut again = vec![0; zone.len()];
-    for (copy, image) in again.chunks_exact_mut(Superblock::COPY).enumerate() {
+    for (copy, image) in again.as_chunks_mut::<{ Superblock::COPY }>().0.iter_mut().enumerate() {
         seal_copy(copy, &payload, image);
     }
     if let Ok(opened) = Superblock::open(&again) {

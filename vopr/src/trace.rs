@@ -147,7 +147,6 @@ impl Recorder {
     }
 
     /// The trace callback to pass to the simulator.
-    #[must_use]
     pub fn watch(&self) -> Tell<'static> {
         let record = Rc::clone(&self.0);
         Box::new(move |at, sight| record.borrow_mut().see(at, sight))

@@ -183,7 +183,7 @@ fn restore_keys(chat: &mut Chat, key_tags: &[u32]) -> Result<(), Malformed> {
         let flags = if chat.rules().keys_outlive_rooms { tables::KEY_FLAGS } else { 0 };
         require(slot == chat.dedup.len() && used.flags & !flags == 0)?;
         require(used.flags == 0 || used.has(tables::NAMED))?;
-        let id = Some(RoomId(used.room.get())).filter(|_| !used.has(tables::FINAL));
+        let id = (!used.has(tables::FINAL)).then(|| RoomId(used.room.get()));
         if let Some(id) = id {
             let least = u64::from(!used.has(tables::NO_ENTRY));
             require(chat.rooms.has_slot(id) && (least..=chat.room_row(id).head).contains(&used.seq.get()))?;

@@ -71,7 +71,7 @@ pub fn sign<'a>(batches: impl IntoIterator<Item = &'a mut Batch>, signer: &dyn S
             for (index, proof) in proofs.iter_mut().enumerate() {
                 proof.path.push(level[(index >> height) ^ 1]);
             }
-            level = level.chunks_exact(2).map(|pair| parent(&pair[0], &pair[1])).collect();
+            level = level.as_chunks::<2>().0.iter().map(|pair| parent(&pair[0], &pair[1])).collect();
             height += 1;
         }
         let signature = signer.sign(&signed_message(&level[0]));

@@ -153,13 +153,13 @@ impl Limits {
     pub fn encode(&self) -> [u8; LIMITS] {
         let mut bytes = [0; LIMITS];
         let words = [self.rooms, self.keys, self.present, self.body_max, self.room_messages];
-        for (field, word) in bytes.chunks_exact_mut(4).zip(words) {
+        for (field, word) in bytes.as_chunks_mut::<4>().0.iter_mut().zip(words) {
             field.copy_from_slice(&word.to_le_bytes());
         }
         bytes[20..28].copy_from_slice(&self.key_horizon_ms.to_le_bytes());
         let (fan_out, erasures, names) = (self.fan_out, self.erasures, self.names.into());
         let words = [self.threads, self.room_age_s, self.tenants, self.marks, fan_out, erasures, names];
-        for (field, word) in bytes[28..FIELDS].chunks_exact_mut(4).zip(words) {
+        for (field, word) in bytes[28..FIELDS].as_chunks_mut::<4>().0.iter_mut().zip(words) {
             field.copy_from_slice(&word.to_le_bytes());
         }
         bytes

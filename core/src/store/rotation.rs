@@ -190,7 +190,7 @@ impl Scanner<'_> {
         let mut changed = [false; CHUNK];
         let intact = file.read(at, image).is_ok();
         for ((sector, offset), changed) in
-            image.chunks_exact_mut(SECTOR).zip((at..).step_by(SECTOR)).zip(&mut changed)
+            image.as_chunks_mut::<SECTOR>().0.iter_mut().zip((at..).step_by(SECTOR)).zip(&mut changed)
         {
             // After a failed read, retry sector by sector, so that only unreadable ones count as
             // damaged.

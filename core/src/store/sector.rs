@@ -102,7 +102,7 @@ pub fn seal(place: Place<'_>, offset: u64, stamp: Stamp, payload: &[u8], image: 
     assert!(image.len().is_multiple_of(SECTOR) && sectors_for(payload.len()) * SECTOR <= image.len());
     let salt = place.sealing.map_or([0; SALT_LEN], Sealing::draw_salt);
     let mut parts = payload.chunks(PAYLOAD);
-    for (index, sector) in image.chunks_exact_mut(SECTOR).enumerate() {
+    for (index, sector) in image.as_chunks_mut::<SECTOR>().0.iter_mut().enumerate() {
         let part = parts.next().unwrap_or(&[]);
         sector[..part.len()].copy_from_slice(part);
         sector[part.len()..].fill(0);
@@ -117,14 +117,14 @@ pub fn seal(place: Place<'_>, offset: u64, stamp: Stamp, payload: &[u8], image: 
     }
     let sectors = || (offset..).step_by(SECTOR);
     let Some(sealing) = place.sealing else {
-        for (sector, offset) in image.chunks_exact_mut(SECTOR).zip(sectors()) {
+        for (sector, offset) in image.as_chunks_mut::<SECTOR>().0.iter_mut().zip(sectors()) {
             let tag = tag(place, offset, sector);
             sector[TAG..SALT].copy_from_slice(&tag);
         }
         return;
     };
     sealing.with_key(&salt, &mut |key| {
-        for (sector, offset) in image.chunks_exact_mut(SECTOR).zip(sectors()) {
+        for (sector, offset) in image.as_chunks_mut::<SECTOR>().0.iter_mut().zip(sectors()) {
             let (bound, nonce) = (bound(place, offset, sector), self::stamp(sector).index);
             let tag = key.seal(nonce, &bound, sector.first_chunk_mut().expect("a payload"));
             sector[TAG..SALT].copy_from_slice(&tag);
@@ -245,7 +245,7 @@ fn stamp(sector: &[u8]) -> Stamp {
 
 /// The payloads of consecutive unencrypted sectors, in order and unverified.
 pub fn payloads(image: &[u8]) -> impl Iterator<Item = &[u8]> {
-    image.chunks_exact(SECTOR).map(|sector| &sector[..PAYLOAD])
+    image.as_chunks::<SECTOR>().0.iter().map(|sector| &sector[..PAYLOAD])
 }
 
 /// The length of a payload without its trailing zeros, which are removed in steps of 64 bytes. Most

@@ -360,7 +360,7 @@ impl Superblock {
     #[must_use]
     pub fn zone(&self) -> Vec<u8> {
         let mut zone = vec![0; SUPERBLOCK_ZONE];
-        for (copy, image) in zone.chunks_exact_mut(COPY).enumerate() {
+        for (copy, image) in zone.as_chunks_mut::<COPY>().0.iter_mut().enumerate() {
             self.write_copy(copy, image);
         }
         zone
@@ -546,7 +546,7 @@ impl Superblock {
         let mut payload = sector::payloads(image).collect::<Vec<_>>().concat();
         let superblock = Self::decode(&payload).map_err(|_| OpenError::Damaged)?;
         let place = superblock.config.place(Zone::Superblock);
-        for (index, bytes) in image.chunks_exact(SECTOR).enumerate() {
+        for (index, bytes) in image.as_chunks::<SECTOR>().0.iter().enumerate() {
             let offset = Self::copy_offset(copy) + (index * SECTOR) as u64;
             payload.clear();
             match sector::open(place, offset, bytes, &mut payload) {
@@ -577,7 +577,7 @@ impl Superblock {
         }
         let copies = Self::read_copies(zone);
         let intact = |copy: &'_ Result<Self, OpenError>| copy.as_ref().ok().map(|copy| copy.sequence);
-        let pairs = copies.chunks_exact(2).filter(|pair| pair[0] == pair[1]).map(|pair| &pair[0]);
+        let pairs = copies.as_chunks::<2>().0.iter().filter(|pair| pair[0] == pair[1]).map(|pair| &pair[0]);
         let newest = pairs.filter(|copy| copy.is_ok()).max_by_key(|copy| intact(copy));
         // An interrupted update may have left one copy with the same sequence as the next update.
         // Prefer the version with more copies, then the later incarnation.
@@ -731,7 +731,7 @@ mod tests {
         assert_ne!(sealed.digest(), superblock(5).digest());
         // A superblock whose version was changed to "unencrypted" is damaged.
         let mut claims = zone;
-        claims.chunks_exact_mut(COPY).for_each(|copy| copy[16] = 2);
+        claims.as_chunks_mut::<COPY>().0.iter_mut().for_each(|copy| copy[16] = 2);
         assert_eq!(Superblock::open(&claims), Err(OpenError::Damaged));
     }
 
@@ -741,7 +741,7 @@ mod tests {
         assert_eq!(Superblock::open(&[0; SUPERBLOCK_ZONE]), Err(OpenError::NotTigerChat));
         for (found, what) in [(1, "no release reads it"), (9, "start one that runs release 1")] {
             let mut zone = superblock(1).zone();
-            zone.chunks_exact_mut(COPY).for_each(|copy| copy[16] = found);
+            zone.as_chunks_mut::<COPY>().0.iter_mut().for_each(|copy| copy[16] = found);
             let refused = Superblock::open(&zone).unwrap_err();
             assert_eq!(refused, OpenError::Version { found: found.into(), release: 1 });
             let message = alloc::format!("{refused}");

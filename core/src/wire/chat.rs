@@ -471,7 +471,10 @@ impl<'a> RoomEvent<'a> {
 
                 let (erased, body) = if is_erased {
                     let digest = content.try_into().map_err(|_| Malformed)?;
-                    (Some(Digest(digest)).filter(|_| salt == [0; 16]).ok_or(Malformed).map(Some)?, &[][..])
+                    if salt != [0; 16] {
+                        return Err(Malformed);
+                    }
+                    (Some(Digest(digest)), &[][..])
                 } else {
                     (None, content)
                 };

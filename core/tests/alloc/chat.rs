@@ -82,7 +82,8 @@ fn assert_no_allocation(has_terms: bool) {
         assert!(chat.check(&commands));
         let count = chat.apply(at, op % 5, &commands, &mut reply, &mut feed);
         allocations += ALLOCATIONS.get() - before;
-        let outcomes = reply.chunks_exact(OUTCOME).map(|bytes| Outcome::decode(&mut Reader::new(bytes)));
+        let outcomes =
+            reply.as_chunks::<OUTCOME>().0.iter().map(|bytes| Outcome::decode(&mut Reader::new(bytes)));
         assert_eq!((count, outcomes.filter(|outcome| outcome.unwrap().error.is_none()).count()), (12, 12));
     }
     assert_eq!(allocations, 0);

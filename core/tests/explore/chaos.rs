@@ -156,7 +156,7 @@ impl Chaos {
         self.crashes += 1;
         for op in std::mem::take(&mut self.cluster.io[at].submitted) {
             if let DiskOp::Write { offset, data, .. } = op {
-                for (index, sector) in data.chunks_exact(SECTOR).enumerate() {
+                for (index, sector) in data.as_chunks::<SECTOR>().0.iter().enumerate() {
                     if self.chance(50) {
                         let start = offset + (index * SECTOR) as u64;
                         self.cluster.io[at].part(start, SECTOR).copy_from_slice(sector);
@@ -168,7 +168,7 @@ impl Chaos {
     }
 
     fn client(&mut self) {
-        let replies: Vec<_> = self.cluster.to_edge.drain(..).collect();
+        let replies = std::mem::take(&mut self.cluster.to_edge);
         for frame in replies {
             let (number, session) = (frame.header.a.get(), frame.header.b.get());
             match frame.header.command() {

@@ -69,7 +69,7 @@ impl Disk {
     }
 
     fn put(&mut self, offset: u64, image: &[u8], mut stays: impl FnMut(usize) -> bool) {
-        for (at, sector) in image.chunks_exact(SECTOR).enumerate() {
+        for (at, sector) in image.as_chunks::<SECTOR>().0.iter().enumerate() {
             if stays(at) {
                 self.sectors.insert(offset + (at * SECTOR) as u64, sector.to_vec());
             }
@@ -80,7 +80,7 @@ impl Disk {
     pub(crate) fn read(&self, reference: &BlockRef) -> Result<Vec<u8>, Fault> {
         let offset = self.shape.offset_of(reference.address);
         let mut image = vec![0; self.shape.block_bytes()];
-        for (at, sector) in image.chunks_exact_mut(SECTOR).enumerate() {
+        for (at, sector) in image.as_chunks_mut::<SECTOR>().0.iter_mut().enumerate() {
             if let Some(found) = self.sectors.get(&(offset + (at * SECTOR) as u64)) {
                 sector.copy_from_slice(found);
             }

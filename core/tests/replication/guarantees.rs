@@ -251,11 +251,11 @@ fn member_status(cluster: &mut Cluster) -> (Vec<(u64, u32, u32)>, Vec<u8>) {
     let body = answer.expect("an answer").body();
     let (members, rest) = body[body.len() - (3 * 16 + 12)..].split_at(3 * 16);
     let four = |bytes: &[u8]| u32::from_le_bytes(bytes.try_into().expect("4 bytes"));
-    let one = |one: &[u8]| {
+    let one = |one: &[u8; 16]| {
         let op = u64::from_le_bytes(one[..8].try_into().expect("8 bytes"));
         (op, four(&one[8..12]), four(&one[12..]))
     };
-    (members.chunks_exact(16).map(one).collect(), rest.to_vec())
+    (members.as_chunks::<16>().0.iter().map(one).collect(), rest.to_vec())
 }
 
 /// A membership query reports each member's progress, including members that lag or are down.

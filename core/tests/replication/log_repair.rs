@@ -188,8 +188,8 @@ fn the_superblock_of_a_new_view_records_the_commit_number() {
     let committed = cluster.view(1).commit;
     assert_eq!((cluster.transfer_leader(1), cluster.view(1).checkpoint), (None, 0));
     cluster.pass(MOMENT);
-    for at in 0..3 {
-        let superblock = Superblock::open(&cluster.io[at].disk).unwrap();
+    for (at, io) in cluster.io[..3].iter().enumerate() {
+        let superblock = Superblock::open(&io.disk).unwrap();
         assert_eq!((superblock.log_view, superblock.commit), (1, committed), "replica {at}");
     }
 }

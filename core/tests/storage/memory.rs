@@ -157,7 +157,7 @@ impl GrowingShard {
         self.chat.set_time(at.time, None);
         self.chat.apply(at, 1, &commands, &mut reply, &mut Vec::new());
 
-        for bytes in reply.chunks_exact(OUTCOME) {
+        for bytes in reply.as_chunks::<OUTCOME>().0 {
             let outcome = Outcome::decode(&mut Reader::new(bytes)).unwrap();
             assert!(outcome.error.is_none() && !outcome.duplicate, "{outcome:?}");
         }

@@ -239,7 +239,7 @@ fn h29_any_misplaced_sector_is_traced_to_its_origin() {
         let mut image = vec![0; sectors * SECTOR];
         let stamp = Stamp { op, view, witness: 0, index: 0 };
         sector::seal(config.place(zone), offset, stamp, &vec![3; sectors * PAYLOAD], &mut image);
-        for (index, sector) in image.chunks_exact(SECTOR).enumerate() {
+        for (index, sector) in image.as_chunks::<SECTOR>().0.iter().enumerate() {
             let own = offset + (index * SECTOR) as u64;
             assert_eq!(home(&config, None, own, sector, &mut scratch), None);
             for stray in strays.iter().filter(|stray| **stray != own) {

@@ -161,7 +161,7 @@ fn a_page_block_holds_only_valid_distinct_complete_pages() {
         numbers.iter().for_each(|number| body.extend(number.to_le_bytes()));
         body.extend((0..bytes).map(|at| (at / PAGE + 1) as u8));
         log.load(BlockRef { address: 1, digest: Digest::ZERO }, &body, &mut pages).ok()?;
-        let held: Vec<u8> = pages.bytes().chunks_exact(PAGE).map(|page| page[0]).collect();
+        let held: Vec<u8> = pages.bytes().as_chunks::<PAGE>().0.iter().map(|page| page[0]).collect();
         Some((log.blocks(), held))
     };
     let all = |numbers: &[u32]| load(numbers, numbers.len() * PAGE);

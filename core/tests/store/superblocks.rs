@@ -229,7 +229,7 @@ fn h23_a_new_file_has_the_initial_state() {
         (Digest::of(&[]), Digest::ZERO, 128, 1, 1)
     );
     let (zone, place) = (file.zone(), file.config.place(Zone::Superblock));
-    for (at, sector) in zone.chunks_exact(SECTOR).enumerate() {
+    for (at, sector) in zone.as_chunks::<SECTOR>().0.iter().enumerate() {
         let stamp = Stamp { op: 1, view: at as u64 / 2, witness: 0, index: at as u32 % 2 };
         let found = sector::open(place, (at * SECTOR) as u64, sector, &mut Vec::new());
         assert_eq!(found, Found::Valid(stamp));

@@ -36,7 +36,7 @@ impl Disk {
 
     /// Like [`Self::durable`] for consecutive sectors, with zeros where nothing is sure to survive.
     pub(crate) fn read_durable(&self, first: usize, into: &mut [u8]) {
-        for (at, bytes) in (first..).zip(into.chunks_exact_mut(SECTOR)) {
+        for (at, bytes) in (first..).zip(into.as_chunks_mut::<SECTOR>().0) {
             match self.survivor(at) {
                 Some(sector) => sector.read(bytes),
                 None => bytes.fill(0),

@@ -561,7 +561,7 @@ pub(crate) mod tests {
         fn enter(&mut self, op: u64, durable: bool) -> Ticket {
             let mut data = self.pool.draft(2 * SECTOR).unwrap();
             data.resize(2 * SECTOR);
-            for (index, sector) in (0_u32..).zip(data.bytes_mut().chunks_exact_mut(SECTOR)) {
+            for (index, sector) in (0_u32..).zip(data.bytes_mut().as_chunks_mut::<SECTOR>().0) {
                 sector.fill(0);
                 sector[SECTOR - 32..SECTOR - 24].copy_from_slice(&op.to_le_bytes());
                 sector[SECTOR - 16..SECTOR - 12].copy_from_slice(&index.to_le_bytes());

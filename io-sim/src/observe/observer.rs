@@ -195,7 +195,7 @@ impl Watch {
             });
         }
         // A replica without state has no release.
-        let release = Some(replica.machine().release()).filter(|_| !now.state_lost);
+        let release = (!now.state_lost).then(|| replica.machine().release());
         if let Some(release) = release.filter(|release| self.release != Some(*release)) {
             self.release = Some(release);
             emit(What::Release { replica: id, op: now.commit, release });

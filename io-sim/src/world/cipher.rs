@@ -280,7 +280,7 @@ mod tests {
     #[should_panic(expected = "I31")]
     fn h41_reusing_a_key_and_nonce_fails_the_run() {
         let sealing = StandIn::new(1, &Ledger::new(1));
-        for body in [b'a', b'b'] {
+        for body in *b"ab" {
             sealing.with_key(&[1; SALT], &mut |key| {
                 key.seal(0, &[0; BOUND], &mut [body; PAYLOAD]);
             });

@@ -321,6 +321,21 @@ impl Finder<'_> {
     }
 }
 
+/// An arm of a `match`, with its guard apart from its pattern.
+struct Arm<'a> {
+    pat: &'a Pat,
+    guard: Option<&'a Expr>,
+}
+
+impl<'a> Arm<'a> {
+    fn of(arm: &'a syn::Arm) -> Self {
+        match &arm.pat {
+            Pat::Guard(guarded) => Self { pat: &guarded.pat, guard: Some(&guarded.guard) },
+            pat => Self { pat, guard: None },
+        }
+    }
+}
+
 impl<'a> Visit<'a> for Finder<'_> {
     fn visit_item_fn(&mut self, item: &'a syn::ItemFn) {
         self.function(&item.sig, &item.block);
@@ -331,7 +346,7 @@ impl<'a> Visit<'a> for Finder<'_> {
     }
 
     fn visit_item_impl(&mut self, item: &'a syn::ItemImpl) {
-        let derived = item.trait_.as_ref().and_then(|(_, path, _)| path.segments.last());
+        let derived = item.trait_.as_ref().and_then(|(path, _)| path.segments.last());
         if !derived.is_some_and(|name| name.ident == "Debug" || name.ident == "Display") {
             visit::visit_item_impl(self, item);
         }
@@ -415,23 +430,24 @@ impl<'a> Visit<'a> for Finder<'_> {
     }
 
     fn visit_expr_match(&mut self, expr: &'a syn::ExprMatch) {
-        let all = expr.arms.iter().any(|arm| matches!(arm.pat, Pat::Wild(_)) && arm.guard.is_none());
-        for arm in expr.arms.iter().filter(|arm| all && !matches!(arm.pat, Pat::Wild(_))) {
-            let quoted = self.quote(arm.pat.span().byte_range());
+        let has_catch_all = expr.arms.iter().any(|arm| matches!(arm.pat, Pat::Wild(_)));
+        let arms = || expr.arms.iter().map(Arm::of);
+
+        for Arm { pat, guard } in arms().filter(|arm| has_catch_all && !matches!(arm.pat, Pat::Wild(_))) {
+            let quoted = self.quote(pat.span().byte_range());
             let what = vec![format!("the arm `{quoted}` is deleted")];
-            if let Some((_, guard)) = &arm.guard {
+            if let Some(guard) = guard {
                 let whole = guard.span().byte_range();
                 let form = Form::Wrapped { whole, before: "!crate::mutant::is(#) && (", after: ")" };
-                self.add(arm.pat.span(), what, form);
+                self.add(pat.span(), what, form);
             } else {
                 let text = " if !crate::mutant::is(#)".to_owned();
-                self.add(arm.pat.span(), what, Form::Inserted { at: arm.pat.span().byte_range().end, text });
+                self.add(pat.span(), what, Form::Inserted { at: pat.span().byte_range().end, text });
             }
         }
-        for arm in &expr.arms {
-            if let Some((_, guard)) = &arm.guard {
-                self.condition(guard);
-            }
+
+        for guard in arms().filter_map(|arm| arm.guard) {
+            self.condition(guard);
         }
         visit::visit_expr_match(self, expr);
     }
@@ -446,7 +462,12 @@ impl<'a> Visit<'a> for Finder<'_> {
     fn visit_item_const(&mut self, _: &'a syn::ItemConst) {}
     fn visit_item_enum(&mut self, _: &'a syn::ItemEnum) {}
     fn visit_item_static(&mut self, _: &'a syn::ItemStatic) {}
-    fn visit_pat(&mut self, _: &'a Pat) {}
+    fn visit_pat(&mut self, pat: &'a Pat) {
+        if let Pat::Guard(guarded) = pat {
+            self.visit_expr(&guarded.guard);
+        }
+    }
+
     fn visit_type(&mut self, _: &'a Type) {}
 }
 

@@ -110,10 +110,10 @@ pub fn from_code<const N: usize>(purpose: &str, user: &str, code: &str) -> Optio
 pub fn safety_number(users: [(&str, &[String]); 2]) -> String {
     let [one, other] = users.map(|(user, identities)| {
         let sum = digest(&statement("safety number", user, identities.concat().as_bytes()));
-        let group = |bytes: &[u8]| {
+        let group = |bytes: &[u8; 5]| {
             format!("{:05}", bytes.iter().fold(0, |sum, it| sum << 8 | u64::from(*it)) % 100_000)
         };
-        Vec::from_iter(sum.chunks_exact(5).map(group)).join(" ")
+        Vec::from_iter(sum.as_chunks().0.iter().map(group)).join(" ")
     });
     if one < other { format!("{one} {other}") } else { format!("{other} {one}") }
 }

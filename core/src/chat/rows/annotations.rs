@@ -101,7 +101,7 @@ impl Chat {
             return self.winning_edit(source, message).map(|(_, position)| position);
         }
 
-        let mut latest = Some(summary.last_edit).filter(|_| summary.shows(EDITED));
+        let mut latest = summary.shows(EDITED).then_some(summary.last_edit);
         if latest.take_if(|position| *position == Position::NONE).is_some() {
             let prefix = key_of(Tag::Part as u8, message, &[KIND_EDIT]);
             source.scan(&self.forest, &prefix, &[], &mut |key, _| {

@@ -145,7 +145,7 @@ impl Trace {
 /// The key of an edit among those of its message, or their prefix. The last in the merged order is the first.
 pub(crate) fn ranked_key(message: MessageId, edit: Option<EntryId>) -> Bytes {
     let mut key = key_of(Tag::Part as u8, message, &[RANKED]);
-    edit.inspect(|id| key.extend_from_slice(&id.to_bytes().map(|byte| !byte)));
+    edit.inspect(|id| key.extend_from_slice_copy(&id.to_bytes().map(|byte| !byte)));
     key
 }
 

@@ -502,7 +502,7 @@ impl Chat {
         let erasure = self.next_entry(message.room);
         let life = Life { until_s: self.second_after(ERASURES_KEPT), ..self.life_of(erasure) };
         let mut row = ErasureRow { message: message.position, author }.pack();
-        names(ignoring).for_each(|user| row.extend_from_slice(&fingerprint(user).to_be_bytes()));
+        names(ignoring).for_each(|user| row.extend_from_slice_copy(&fingerprint(user).to_be_bytes()));
         self.forest.rows.put(&key_of(Tag::Erasure as u8, erasure, &[]), life, &row);
     }
 

@@ -219,7 +219,7 @@ impl Chat {
 
         for seq in personal.mentions.iter().rev() {
             if value.len() < PERSONAL_BYTES {
-                value.extend_from_slice(&pack(&[seq.abs_diff(later)]));
+                value.extend_from_slice_copy(&pack(&[seq.abs_diff(later)]));
             }
             later = *seq;
         }

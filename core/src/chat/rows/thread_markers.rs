@@ -62,7 +62,7 @@ impl ThreadMarkers {
         let mut value = pack(&[self.floor]);
         let mut previous = self.floor;
         for marker in &self.listed {
-            value.extend_from_slice(&pack(&[marker.seq - previous, marker.seq - marker.thread]));
+            value.extend_from_slice_copy(&pack(&[marker.seq - previous, marker.seq - marker.thread]));
             previous = marker.seq;
         }
         value

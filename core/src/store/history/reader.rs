@@ -173,7 +173,7 @@ impl Page {
         blocks: &mut dyn Blocks,
         sink: &mut dyn FnMut(&Record<'_>) -> bool,
     ) -> Result<Ended, Malformed> {
-        let mut segments: SmallVec<[Segment<'_>; 32]> = SmallVec::new();
+        let mut segments: SmallVec<Segment<'_>, 32> = SmallVec::new();
         loop {
             let Some(seq) = self.next().filter(|_| self.left > 0) else { return Ok(Ended::Done) };
             let key = Key { room: self.room, seq };
@@ -267,7 +267,7 @@ impl Page {
                 }
             }
             Direction::Down => {
-                let up_to: SmallVec<[Record<'_>; 4]> =
+                let up_to: SmallVec<Record<'_>, 4> =
                     of_room.take_while(|record| record.seq <= next).collect();
                 for record in up_to.iter().rev() {
                     if record.seq != self.next || self.left == 0 || self.next < self.first {

@@ -8,7 +8,7 @@ use crate::prefetch::prefetch;
 use crate::wire::codec::Malformed;
 
 /// A key or a value. Most need no allocation.
-pub(crate) type Bytes = SmallVec<[u8; INLINE_MAX]>;
+pub(crate) type Bytes = SmallVec<u8, INLINE_MAX>;
 
 /// The most that [`Bytes`] holds without an allocation. It covers the key of a member whose name is a UUID.
 const INLINE_MAX: usize = 56;
@@ -124,7 +124,10 @@ pub(crate) fn concat(parts: &[&[u8]]) -> Bytes {
         space.copy_from_slice(part);
         len += part.len();
     }
-    Bytes::from_buf_and_len(inline, len)
+
+    let mut bytes = Bytes::from(inline);
+    bytes.truncate(len);
+    bytes
 }
 
 /// The number of sorted items for whose key `is_before` is true. Each step of the search prefetches both keys that the

@@ -125,7 +125,7 @@ impl PeerReport {
     fn encode(&self) -> [u8; Self::BYTES] {
         let fields = [self.incarnation, self.view, self.log.0, self.log.1, self.checkpoint];
         let mut bytes = [0; Self::BYTES];
-        for (into, field) in bytes.chunks_exact_mut(8).zip(fields) {
+        for (into, field) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(fields) {
             into.copy_from_slice(&field.to_le_bytes());
         }
         bytes

@@ -145,7 +145,7 @@ impl Rotation {
     /// whether the entire chunk is now under the new key.
     fn reseal(&mut self, place: Place<'_>, offset: u64) -> (Range<usize>, bool) {
         let (mut rewritten, mut all) = (0..0, !self.image.is_empty());
-        let sectors = self.image.chunks_exact_mut(SECTOR).enumerate();
+        let sectors = self.image.as_chunks_mut::<SECTOR>().0.iter_mut().enumerate();
         for ((number, sector), at) in sectors.zip((offset..).step_by(SECTOR)) {
             match sector::reseal(place, at, sector, &mut self.payload) {
                 Resealed::Anew if rewritten.is_empty() => rewritten = number..number + 1,

@@ -217,7 +217,7 @@ impl World<'_> {
     fn missing_of_suffix(&self, place: Place, payload: &[u8], read: &Read) -> Option<u64> {
         let (present, headers) = payload.split_first_chunk::<16>()?;
         let present = u128::from_le_bytes(*present);
-        let headers = headers.get(16..)?.chunks_exact(ENTRY_HEADER).enumerate();
+        let headers = headers.get(16..)?.as_chunks::<ENTRY_HEADER>().0.iter().enumerate();
         let headers = headers.filter(|(at, _)| present >> at & 1 == 1);
         let traces =
             headers.filter_map(|(_, header)| Some(Trace::of(EntryHeader::ref_from_bytes(header).ok()?)));

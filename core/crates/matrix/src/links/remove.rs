@@ -118,8 +118,8 @@ async fn announce(cx: &Context, cause: &str) -> Result {
     }
     let text = format!("The TigerChat room {cause}, so this room is no longer bridged.");
     unless_refused(cx.notify(&cx.matrix_room(), &cx.unique("end"), &text).await)?;
-    let alias = Some(cx.record().address.clone()).filter(|_| cx.record().is_created);
-    if let Some(alias) = alias {
+    if cx.record().is_created {
+        let alias = cx.record().address.clone();
         unless_refused(cx.execute(Request::DeleteAlias { alias }).await)?;
     }
     cx.table("flags").put("announced", &true);

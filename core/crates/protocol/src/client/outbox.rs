@@ -58,7 +58,7 @@ impl Item {
             cx.emit(Output::Save(self.write.clone()));
         }
         let QueuedWrite { method, params, .. } = &self.write;
-        let key = Some(key).filter(|_| !self.target.has_own_key());
+        let key = (!self.target.has_own_key()).then_some(key);
         cx.send(purpose, method, conditions::on_wire(params, key, cx.has_conditions));
     }
 

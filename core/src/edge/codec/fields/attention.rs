@@ -25,7 +25,7 @@ pub(super) fn mark<F: Fields + ?Sized>(out: &mut F, mark: Mark) {
 pub(super) fn exported<F: Fields + ?Sized>(out: &mut F, room: &str, markers: &[u8]) {
     let (numbers, _) = markers.as_chunks::<8>();
     out.text("room", room);
-    out.objects("markers", numbers.chunks_exact(2), |out, marker| {
+    out.objects("markers", numbers.as_chunks::<2>().0, |out, marker| {
         out.big("thread", u64::from_le_bytes(marker[0]));
         out.big("read", u64::from_le_bytes(marker[1]));
     });

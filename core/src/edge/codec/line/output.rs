@@ -203,7 +203,7 @@ fn message(out: &mut Vec<u8>, message: &MessageEvent<'_>, is_timed: bool) {
     text(out, what);
     parent.into_iter().for_each(|parent| number(out, parent));
     text(out, ": ");
-    match Some(message.body).filter(|_| message.content_type == JSON).and_then(text_of) {
+    match (message.content_type == JSON).then_some(message.body).and_then(text_of) {
         Some(body) => text(out, &body),
         None => {
             for chunk in message.body.utf8_chunks() {

@@ -88,7 +88,7 @@ impl RowTable {
         }
 
         let row = u32::try_from(self.len()).expect("a table has fewer than 2^32 rows");
-        self.rows.push(TableRow { key: Bytes::from_slice(key), value });
+        self.rows.push(TableRow { key: Bytes::from(key), value });
         self.hashed.add(hash, row);
         self.sorted.add(&self.rows, key, row);
         None

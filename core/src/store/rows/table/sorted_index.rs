@@ -144,7 +144,7 @@ impl SortedIndex {
     fn split(&mut self, rows: &[TableRow], at: usize) {
         let lower = &mut self.leaves[at];
         let moved = &lower.items[LEAF_MAX / 2..];
-        let mut upper = Leaf::new(Bytes::from_slice(&rows[moved[0].row()].key), lower.head_offset);
+        let mut upper = Leaf::new(rows[moved[0].row()].key.clone(), lower.head_offset);
         upper.items.extend_from_slice(moved);
         lower.items.truncate(LEAF_MAX / 2);
 

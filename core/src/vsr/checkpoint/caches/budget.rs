@@ -58,7 +58,7 @@ impl Account {
     pub(super) fn reserve(&mut self, bytes: u64) -> bool {
         let limit = self.budget.limit();
         let add = |used: u64| Some(used + bytes).filter(|sum| *sum <= limit);
-        let is_granted = self.budget.0.used.fetch_update(Relaxed, Relaxed, add).is_ok();
+        let is_granted = self.budget.0.used.try_update(Relaxed, Relaxed, add).is_ok();
         if is_granted {
             self.bytes += bytes;
         }

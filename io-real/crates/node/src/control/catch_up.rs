@@ -31,7 +31,7 @@ impl Control {
     pub(super) fn catch_up(&self) {
         let (mut supplied, mut opening) = (LiteMap::<String, Supplied>::new(), None);
         let (mut is_scanned, mut withdrawn_by) = (false, Vec::new());
-        for round in 0_usize.. {
+        for round in 0..=usize::MAX {
             if self.keeps_copies() {
                 if let Ok(Some(directory)) = self.directory() {
                     self.update_keys(&|keys| keys.add_directory(&directory));

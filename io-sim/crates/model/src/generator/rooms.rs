@@ -29,9 +29,10 @@ impl Generator {
             "muted" => self
                 .percent(30)
                 .then(|| self.pick(&[json!(true), json!(false), json!(false), json!(1), json!(600)])),
-            "users" => Some(json!([self.name(USERS[0]), self.name(USERS[1])]))
-                .filter(|_| self.percent(65))
-                .or_else(|| Some(json!([self.name(USERS[0])]))),
+            "users" => {
+                let count = if self.percent(65) { 2 } else { 1 };
+                Some(USERS[..count].iter().map(|user| self.name(user)).collect())
+            }
             "kind" => self
                 .percent(if call.method == "room_create" { 85 } else { 15 })
                 .then(|| self.pick(&["open", "private"]).into()),

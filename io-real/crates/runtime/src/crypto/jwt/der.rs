@@ -63,7 +63,8 @@ pub(super) fn from_base64(text: &str) -> Option<Zeroizing<Vec<u8>>> {
 pub(super) fn sections<'a>(text: &'a str, label: &'a str) -> impl Iterator<Item = &'a str> {
     text.split("-----BEGIN").skip(1).filter_map(move |section| {
         let (found, rest) = section.split_once("-----")?;
-        Some(rest.split_once("-----END")?.0).filter(|_| found.ends_with(label))
+        let (content, _) = rest.split_once("-----END")?;
+        found.ends_with(label).then_some(content)
     })
 }
 

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{Read as _, Write};
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use data_encoding::BASE64;
 use rusty_s3::Method;
@@ -30,12 +30,6 @@ const FIRST_CONTACT: Duration = Duration::from_secs(10);
 pub(super) struct Answer {
     etag: String,
     body: Vec<u8>,
-}
-
-/// A time in a listing. One that cannot be read counts as the latest.
-pub(super) fn unix_ms(time: &str) -> u64 {
-    let since = humantime::parse_rfc3339_weak(time).ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
-    since.map_or(u64::MAX, |it| it.as_millis() as u64)
 }
 
 impl Bucket {
@@ -124,10 +118,12 @@ impl Bucket {
 
             for object in page.contents {
                 let Some(name) = object.key.strip_prefix(prefix) else { continue };
+                let modified_ms = object.last_modified.and_then(|it| u64::try_from(it.as_millisecond()).ok());
                 visit(StoredObject {
                     name: name.into(),
                     size: object.size.unwrap_or(0),
-                    modified_ms: unix_ms(object.last_modified.as_deref().unwrap_or_default()),
+                    // An unknown time counts as the latest, so that no sweep takes the object for old.
+                    modified_ms: modified_ms.unwrap_or(u64::MAX),
                     ..StoredObject::default()
                 });
             }

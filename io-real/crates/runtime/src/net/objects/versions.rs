@@ -4,16 +4,22 @@
 //! carries a deletion to another bucket only as its marker.
 
 use std::sync::atomic::Ordering;
+use std::time::UNIX_EPOCH;
 
 use rusty_s3::Method;
 
-use super::transfer::unix_ms;
 use super::{Bucket, Call, StoreError, StoredObject, element, elements};
 
 /// A version that has bytes.
 struct Version {
     object: StoredObject,
     id: String,
+}
+
+/// A time in a listing. One that cannot be read counts as the latest.
+fn unix_ms(time: &str) -> u64 {
+    let since = humantime::parse_rfc3339_weak(time).ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+    since.map_or(u64::MAX, |it| it.as_millis() as u64)
 }
 
 impl Bucket {
