@@ -242,7 +242,7 @@ impl Chat {
 
         match *action {
             Action::Entry(_, Change::Member { user, .. }) => self.fetch_member_change(source, id, user),
-            Action::Entry(_, Change::Update(ref settings)) => self.try_update(source, id, settings),
+            Action::Entry(_, Change::Update(ref settings)) => self.fetch_update(source, id, settings),
             Action::Read(_, marker) => self.fetch_marker(source, id, marker),
             Action::Delete(..) | Action::Entry(_, Change::Depart) => {
                 self.absences(source, id);

@@ -166,7 +166,7 @@ impl<'a> Service<'a> {
     }
 
     async fn delete_files(&self) -> Infallible {
-        let Some(token) = &self.config.admin_token else { return std::future::pending().await };
+        let Some(token) = &self.config.admin_token else { std::future::pending::<Infallible>().await };
         let mut last = String::new();
         loop {
             let next = self.bridge.borrow().file_to_delete(&last);

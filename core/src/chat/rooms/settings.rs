@@ -62,7 +62,7 @@ impl Chat {
     }
 
     /// Fetches the read markers by which [`Self::update`] may trim the room.
-    pub(in crate::chat) fn try_update(&self, source: &mut Source<'_>, id: RoomId, settings: &Settings<'_>) {
+    pub(in crate::chat) fn fetch_update(&self, source: &mut Source<'_>, id: RoomId, settings: &Settings<'_>) {
         self.fetch_roster(source, id, settings.retain_until_read == Some(true) || self.trims_read(id));
     }
 

@@ -67,7 +67,7 @@ async fn show(listener: &TcpListener, eu: &mut Server, us: &mut Server) -> Resul
         let (address, [eu, us]) = (listener.local_addr().expect("it is bound"), &urls);
         println!("\nTwo regions share the room {ROOM}. Ctrl-C stops them, and deletes their data.\n");
         println!("  eu    {eu}\n  us    {us}\n  open  http://{address}/\n");
-        Ok(http::serve(listener, |request| answer(request, &urls, &is_cut)).await)
+        http::serve(listener, |request| answer(request, &urls, &is_cut)).await
     };
     tokio::select! {
         result = page => result,
