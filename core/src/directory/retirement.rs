@@ -40,9 +40,11 @@ impl Directory {
             return !had_old_files || observed.nodes.get(&node).is_some_and(|it| it.silent >= dead_after);
         };
 
-        // A node gives the files up when it applies the version that releases them.
-        let has_old_files = had_old_files && (self.keeps_old_files_on(node) || report.version < self.version);
-        report.clients == 0 && report.replicas.is_empty() && !has_old_files
+        // A node gives the files up when it applies the version that releases them. It reports the files of dropped
+        // replicas only once it knows of its removal.
+        let is_outdated = report.version < self.version && (had_old_files || self.is_upgraded());
+        let has_old_files = had_old_files && self.keeps_old_files_on(node);
+        report.clients == 0 && report.replicas.is_empty() && !has_old_files && !is_outdated
     }
 }
 
@@ -84,6 +86,18 @@ mod tests {
         let down = |silent| Sighting { silent, ..Sighting::default() };
         assert!(!is_removed(&directory, down(DEAD_AFTER / 2)));
         assert!(is_removed(&directory, down(DEAD_AFTER)));
+    }
+
+    #[test]
+    fn a_removal_does_not_rely_on_a_report_from_before_it() {
+        let (mut directory, _) = cluster(&["", "", ""], 1);
+        directory.apply(&Change::Extend).unwrap();
+        directory.apply(&Change::Upgrade { release: 4 }).unwrap();
+        directory.apply(&Change::SetNodeState { node: NODE, state: NodeState::Retiring }).unwrap();
+        directory.shards.values_mut().for_each(|shard| shard.replicas.retain(|it| it.node != NODE));
+
+        assert!(!is_removed(&directory, running(directory.version - 1)));
+        assert!(is_removed(&directory, running(directory.version)));
     }
 
     #[test]

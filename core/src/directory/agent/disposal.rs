@@ -86,7 +86,13 @@ impl Agent {
 
     /// A node that is being removed still reports its waiting files as replicas, so that it keeps its key until they are gone.
     pub(super) fn report_dropped_files(&self, replicas: &mut Vec<ReplicaReport>) {
-        for file in self.dropped_files.iter().filter(|_| self.is_leaving()) {
+        // A rejoin waits until the lost region reports no replicas, and a shard may get its leader only from that rejoin.
+        let is_lost = self.node().is_some_and(|me| self.directory().is_lost(me));
+        if !self.is_leaving() || is_lost {
+            return;
+        }
+
+        for file in self.dropped_files.iter().filter(|file| file.is_known_to_exist) {
             replicas.push(ReplicaReport { shard: file.shard, id: file.replica, ..ReplicaReport::default() });
         }
     }
@@ -237,6 +243,9 @@ mod tests {
     fn the_removal_of_its_node_waits_for_the_file() {
         let mut pair = Pair::new(&[replacement(), [Change::Upgrade { release: 4 }, REMOVAL].into()].concat());
         let reports_file = |agent: &Agent| agent.report().replicas.iter().any(|it| it.shard == FIRST_SHARD);
+        assert!(!reports_file(&pair.returned));
+
+        pair.returned.set_files(&[(FIRST_SHARD, ReplicaId(0))]);
         assert!(!pair.is_file_deleted());
         assert!(reports_file(&pair.returned));
 
