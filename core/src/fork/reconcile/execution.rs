@@ -68,19 +68,24 @@ pub fn carry_out(
 }
 
 /// Takes a plan that has been carried out. Returns the blocks that are due again in the next plan, because a direct room
-/// was created between the plan and its order. `next_plan` is called only if that can have happened.
+/// was created between the plan and its order, and those that cannot be checked now. `next_plan` is called only if a
+/// room can have been missed.
 #[doc(hidden)]
 pub fn missed_blocks<E>(
     done: &[Step],
     next_plan: impl FnOnce() -> Result<Vec<Step>, E>,
 ) -> Result<Vec<Step>, E> {
-    let may_have_missed = |step: &Step| matches!(&step.verdict, Verdict::Repeat { orders, .. } if orders.iter().any(Order::lacks_blocker));
+    let may_have_missed = |step: &Step| match &step.verdict {
+        Verdict::Repeat { orders, .. } => orders.iter().any(Order::lacks_blocker),
+        _ => false,
+    };
     if !done.iter().any(may_have_missed) {
         return Ok(Vec::new());
     }
 
     let mut next = next_plan()?;
-    next.retain(|step| step.is_repeat() && done.iter().any(|it| it.what == step.what && may_have_missed(it)));
+    next.retain(|step| matches!(step.verdict, Verdict::Repeat { .. } | Verdict::Waits(_)));
+    next.retain(|step| done.iter().any(|it| it.what == step.what && may_have_missed(it)));
     Ok(next)
 }
 

@@ -50,6 +50,9 @@ fn a_repeated_block_reaches_a_direct_room_that_was_created_after_its_plan() {
     assert!(can_write(&shard));
     assert_eq!(missed(&shard), 1);
 
+    let while_down = || Ok::<_, ()>(plan(&[], &Directory::default(), core::slice::from_ref(&witness)));
+    assert!(matches!(only_verdict(execution::missed_blocks(&first, while_down).unwrap()), Verdict::Waits(_)));
+
     shard.reconcile(&witness);
     assert!(!can_write(&shard));
     assert_eq!(missed(&shard), 0);

@@ -107,6 +107,9 @@ impl Procedure<'_> {
 
         steps::carry_out(fleet, &mut sessions, &mut plan);
         let mut missed = execution::missed_blocks(&plan, || whole_plan(fleet, &evidence, &mut sessions))?;
+        for step in missed.iter().filter(|it| !it.is_repeat()) {
+            println!("{}", result_line(step));
+        }
         steps::carry_out(fleet, &mut sessions, &mut missed);
         plan.extend(missed.into_iter().filter(|step| !step.is_repeat()));
 
