@@ -27,7 +27,20 @@ pub(super) fn choose(
     }
     let Some((value, name)) = variable(name).or_else(|| variable("all_proxy")) else { return Ok(None) };
     let is_supported = |proxy: &Proxy| matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https);
-    Proxy::new(value.trim()).ok().filter(is_supported).map(Some).ok_or(name)
+    Proxy::new(value.trim()).ok().filter(is_supported).and_then(|proxy| tunnel(&proxy)).map(Some).ok_or(name)
+}
+
+/// The same proxy with `CONNECT` for `http` URLs too, so that it needs only one kind of rule.
+fn tunnel(proxy: &Proxy) -> Option<Proxy> {
+    let mut builder =
+        Proxy::builder(proxy.protocol()).host(proxy.host()).port(proxy.port()).force_tunnel(true);
+    if let Some(username) = proxy.username() {
+        builder = builder.username(username);
+    }
+    if let Some(password) = proxy.password() {
+        builder = builder.password(password);
+    }
+    builder.build().ok()
 }
 
 /// Whether an entry of `no_proxy` applies.
@@ -62,6 +75,17 @@ mod tests {
             chosen("http://id.test", &[("ALL_PROXY", "socks5://u:secret@a")]),
             Err("ALL_PROXY".into())
         );
+    }
+
+    #[test]
+    fn a_proxy_with_an_ipv6_address_and_a_password_is_tunneled() {
+        let environment =
+            |name: &str| (name == "http_proxy").then(|| "http://a:b%40c@[2001:db8::1]:3128".into());
+        let proxy = choose(&"http://id.test".parse().unwrap(), &environment).unwrap().unwrap();
+
+        assert!(proxy.force_tunnel());
+        assert_eq!((proxy.host(), proxy.port()), ("[2001:db8::1]", 3128));
+        assert_eq!((proxy.username(), proxy.password()), (Some("a"), Some("b@c")));
     }
 
     #[test]
