@@ -45,7 +45,7 @@ def wait_until(what, condition):
 
 def token(user, ttl=3600, **claims):
     now = time.time()
-    return jwt.encode({"sub": user, "iat": now, "exp": now + ttl, **claims}, KEYS["HS256"])
+    return jwt.encode({"sub": user, "iat": now, "exp": now + ttl, **claims}, jwt.Key.load(KEYS["HS256"], "HS256"))
 
 
 def new_key():

@@ -40,7 +40,11 @@ class Chat:
             # This client uses one OpenSSL session from two threads, and stalls in about one of 400 handshakes of
             # TLS 1.3. Its asyncio twin never does. The Node client covers WebSockets over TLS 1.3.
             options["ssl"].maximum_version = ssl.TLSVersion.TLSv1_2
-        self.socket, self.pushes, self.last_id = connect(url, proxy=None, close_timeout=1, **options), [], 0
+        self.socket, self.pushes, self.last_id = (
+            connect(url, legacy=True, proxy=None, close_timeout=1, **options),
+            [],
+            0,
+        )
         if token:
             assert "connect" in self.call("connect", token=token)
 

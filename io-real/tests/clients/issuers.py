@@ -42,7 +42,7 @@ class Key:
 
     def sign(self, **claims):
         claims = {"sub": "ada", "exp": int(time.time()) + 600, **claims}
-        return jwt.encode(claims, self.private, self.algorithm, headers=self.kid and {"kid": self.kid})
+        return jwt.encode(claims, jwt.Key.load(self.private, self.algorithm), headers=self.kid and {"kid": self.kid})
 
     def jwk(self):
         return jwt.get_algorithm_by_name(self.algorithm).to_jwk(self.pair.public_key(), True) | {"kid": self.kid}

@@ -85,7 +85,7 @@ def test_a_token_that_reports_an_event_is_no_login(node, typ, events, status):
     seed = (node.folder.parent / "operator/token.key").read_text().split()[1]
     key = Ed25519PrivateKey.from_private_bytes(bytes.fromhex(seed))
     claims = {"sub": "ada", "iat": time.time(), "exp": time.time() + 600, "events": events}
-    assert call(node, jwt.encode(claims, key, "EdDSA", {"typ": typ}), whoami={})[0] == status
+    assert call(node, jwt.encode(claims, jwt.Key.load(key, "EdDSA"), headers={"typ": typ}), whoami={})[0] == status
 
 
 @pytest.mark.parametrize("scheme", ["https", "http"])

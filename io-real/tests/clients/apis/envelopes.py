@@ -85,7 +85,7 @@ class Json:
 
     def __init__(self, node, deliver):
         url = f"ws://127.0.0.1:{node.port}/v1/ws"
-        self.socket = connect(url, proxy=None, close_timeout=1, subprotocols=[self.subprotocol])
+        self.socket = connect(url, legacy=True, proxy=None, close_timeout=1, subprotocols=[self.subprotocol])
         self.reader = threading.Thread(target=self.read, args=[deliver])
         self.reader.start()
 

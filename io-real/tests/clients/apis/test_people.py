@@ -102,6 +102,6 @@ def test_dev_makes_a_key_for_tokens_and_a_secret_for_a_webhook(dev, receiver, tm
         "iat": int(time.time()),
         "exp": int(time.time()) + 60,
     }
-    backend = Rest(server, jwt.encode(claims, signer, "EdDSA"))
+    backend = Rest(server, jwt.encode(claims, jwt.Key.load(signer, "EdDSA")))
     backend("POST", "/rooms/general/messages", {"as": "ada", "body": 1, "mentions": ["bob"]})
     assert hook.wait_for("general", 1)[0]["mentions"] == ["bob"]

@@ -13,6 +13,7 @@ from measure import resident_kib
 from servers import NO_RATE_LIMITS, PATIENCE, wait_until
 from transports import LOST, PUBLISHERS, SUBSCRIBERS, Grpc, Json, Quic, Refused, Rest
 
+H3_EXCESSIVE_LOAD = 0x107
 HTTP3 = {"http.http3": "true", **NO_RATE_LIMITS}
 TEMPORARY = {11004, 12001, 12002, 12003, 12004, 12006}
 
@@ -140,14 +141,25 @@ def test_http3_is_announced_and_refuses_endless_frames(serve):
     assert client.request("HEAD", "/me")[::2] == (200, None)
 
     connection, before = client.connection, resident_kib(node)
-    stream = connection.quic.get_next_available_stream_id()
-    # A HEADERS frame that announces a gigabyte.
-    connection.quic.send_stream_data(stream, b"\x01\xbf\xff\xff\xff" + bytes(6 << 20))
-    while stream not in connection.stopped:
+
+    def begin_headers(announced, sent):
+        length = (0x8000_0000 | announced).to_bytes(4)
+        connection.quic.send_stream_data(connection.quic.get_next_available_stream_id(), b"\x01" + length + bytes(sent))
+
+    # Together, these unfinished frames exceed the connection's limit.
+    for _ in range(5):
+        begin_headers(1 << 20, 900_000)
+    while not connection.stopped:
         connection.turn()
-    assert connection.stopped[stream] == 0x107, "H3_EXCESSIVE_LOAD"
-    assert resident_kib(node) - before < 32 * 1024
+    assert set(connection.stopped.values()) == {H3_EXCESSIVE_LOAD}
     assert client("GET", "/me") == me
+
+    begin_headers((1 << 30) - 1, 6 << 20)
+    with pytest.raises(ConnectionResetError, match=f"ConnectionTerminated.error_code={H3_EXCESSIVE_LOAD}"):
+        while True:
+            connection.turn()
+    assert resident_kib(node) - before < 32 * 1024
+    assert Quic(node, node.tokens["ada"])("GET", "/me") == me
 
 
 def test_streams_with_counts_resume_between_a_reaction_and_its_totals(serve):

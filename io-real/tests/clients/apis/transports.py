@@ -113,7 +113,7 @@ class Json:
 
     def __init__(self, node, token):
         url = f"ws://127.0.0.1:{node.port}/v1/ws"
-        self.socket = connect(url, proxy=None, close_timeout=1, subprotocols=[self.subprotocol])
+        self.socket = connect(url, legacy=True, proxy=None, close_timeout=1, subprotocols=[self.subprotocol])
         assert self.socket.subprotocol == self.subprotocol
         self.call("connect", token=token)
 

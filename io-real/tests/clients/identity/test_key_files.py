@@ -79,7 +79,10 @@ def test_the_further_algorithms_verify_and_sign(serve):
         add_key(node, key, text=key.private)
         assert whoami(node, key.sign()) == "ada"
         minted = command(node, "token", "bob", "--key", f"default_{key.algorithm.lower()}")
-        assert jwt.decode(minted, key.public, [key.algorithm], audience="tigerchat")["sub"] == "bob"
+        assert (
+            jwt.decode(minted, jwt.Key.load(key.public, key.algorithm), [key.algorithm], audience="tigerchat")["sub"]
+            == "bob"
+        )
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can make such a file")

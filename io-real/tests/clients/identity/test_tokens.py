@@ -34,7 +34,9 @@ def test_pyjwt_verifies_a_minted_token(serve, algorithm):
     node, key = serve(), Key(algorithm)
     add_key(node, key, text=key.private)
     token = command(node, "token", "ada", "--key", f"default_{algorithm.lower()}", "--cap", "a.*=read,write")
-    assert jwt.decode(token, key.public, [algorithm], audience="tigerchat")["cap"] == {"a.*": ["read", "write"]}
+    assert jwt.decode(token, jwt.Key.load(key.public, algorithm), [algorithm], audience="tigerchat")["cap"] == {
+        "a.*": ["read", "write"]
+    }
     assert whoami(node, token) == "ada"
 
 
@@ -65,7 +67,7 @@ def test_invalid_tokens_are_refused_and_no_token_is_logged(serve):
         "server token of a user key": key.sign(server=True),
         "alg none": jwt.encode({"sub": "ada", "exp": time.time() + 60}, None, "none"),
         "public key as a secret": confused.decode(),
-        "another hash": jwt.encode({"sub": "ada", "exp": time.time() + 60}, key.private, "RS512"),
+        "another hash": jwt.encode({"sub": "ada", "exp": time.time() + 60}, jwt.Key.load(key.private, "RS512")),
         "no signature": f"{header}.{payload}.",
         "changed claims": f"{header}.{key.sign(sub='bob').split('.')[1]}.{signature}",
         "not a token": "a.b.c",

@@ -23,7 +23,8 @@ def long_token(folder: Path) -> str:
     """Nearly the longest that fits. Entra's have about 11,000 bytes with 200 groups."""
     key = Ed25519PrivateKey.from_private_bytes(bytes.fromhex((folder / "operator/token.key").read_text().strip()[-64:]))
     return jwt.encode(
-        {"sub": "bob", "iat": time.time(), "exp": time.time() + 600, "groups": ["g" * 36] * 280}, key, "EdDSA"
+        {"sub": "bob", "iat": time.time(), "exp": time.time() + 600, "groups": ["g" * 36] * 280},
+        jwt.Key.load(key, "EdDSA"),
     )
 
 

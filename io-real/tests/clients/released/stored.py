@@ -89,7 +89,7 @@ class Stored(Regions):
     def token(self, user: str, tenant: str = "default", **claims: Any) -> str:
         now = int(time.time() + self.offset)
         secret = (self.folder / f"operator/{tenant}.secret").read_text()
-        return jwt.encode({"sub": user, "iat": now, "exp": now + 12 * HOUR, **claims}, secret, "HS256")
+        return jwt.encode({"sub": user, "iat": now, "exp": now + 12 * HOUR, **claims}, jwt.Key.load(secret, "HS256"))
 
     def backend(self, name: str = "a", tenant: str = "default") -> Backend:
         return Backend(self[name], self.token("backend", tenant, server=True, relay=True))

@@ -41,7 +41,7 @@ class Backend:
         secret = bytes.fromhex(self.keys[tenant].read_text().split()[1])
         now = time.time()
         claims = {"sub": user, "iat": now, "exp": int(now) + TOKEN_SECONDS, **claims}
-        return jwt.encode(claims, Ed25519PrivateKey.from_private_bytes(secret), "EdDSA")
+        return jwt.encode(claims, jwt.Key.load(Ed25519PrivateKey.from_private_bytes(secret), "EdDSA"))
 
     def call(self, tenant: str, method: str, user: str | None = None, /, **parameters: Any) -> dict:
         """The result of `ask`. Raises `Refused`."""

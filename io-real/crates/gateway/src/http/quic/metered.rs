@@ -1,7 +1,7 @@
 //! A QUIC connection whose input is counted before h3 sees it.
 //!
-//! h3 buffers a frame until it is complete, whatever length it announces. So all bytes of a stream count until the stream ends,
-//! and a stream that exceeds a limit fails.
+//! h3 buffers up to 1 MiB of a frame on each stream until the frame is complete. So all bytes of a stream count until the
+//! stream ends, and a stream that exceeds a limit fails.
 
 use std::task::{Context, Poll, ready};
 
