@@ -25,6 +25,9 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 26
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
       - run: rustup target add aarch64-unknown-linux-gnu
       - run: .ci/release "$GITHUB_REF_NAME"
       - run: .ci/containers target/x86_64-unknown-linux-gnu/release/tigerchat
