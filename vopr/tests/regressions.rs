@@ -391,3 +391,8 @@ fn the_late_entry_of_an_earlier_bridge_may_follow_the_one_of_the_rebuilt_bridge(
 fn corruption_may_choose_a_node_without_files_during_a_switch() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_063_000_390).unwrap()), None);
 }
+
+#[test]
+fn a_standby_node_fetches_a_compacted_directory_in_small_pieces() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_064_000_295).unwrap()), None);
+}

@@ -31,8 +31,9 @@ const LATE_FILTERS: Ppm = 500_000;
 const QUIET: Duration = Duration::from_secs(3);
 /// A mirror that lags by more is still catching up, although it may count as current for some seconds.
 const SETTLED_LAG: Duration = Duration::from_secs(1);
-/// The time in which three mirrors take their turns at a state transfer.
-const MIRRORS_WITHIN: Duration = Duration::from_secs(15);
+/// The time in which three mirrors take their turns at a state transfer, or a node of another region fetches a compacted
+/// directory with a round trip for every 64 bytes.
+const COPIES_WITHIN: Duration = Duration::from_secs(15);
 
 impl World<'_> {
     /// Starts the first nodes, their residents and their operator.
@@ -85,7 +86,7 @@ impl World<'_> {
         self.settle_cluster();
         self.enter(Phase::Quiet);
         self.run_for(QUIET);
-        self.let_mirrors_catch_up();
+        self.let_copies_catch_up();
         self.enter(Phase::Listing);
         self.list_all_rooms();
         self.run_for(Duration::from_millis(500));
@@ -96,12 +97,24 @@ impl World<'_> {
         self.enter(Phase::Audit);
     }
 
-    /// The last writes can outrun the mirrors. The final checks report one that is still behind after this wait.
-    fn let_mirrors_catch_up(&mut self) {
-        let end = self.now.after(MIRRORS_WITHIN);
-        while self.is_any_mirror_behind() && self.now < end && !self.stopped {
+    /// The last writes can outrun the mirrors, and the last change the copies of the directory. The final checks report
+    /// one that is still behind after this wait.
+    fn let_copies_catch_up(&mut self) {
+        let end = self.now.after(COPIES_WITHIN);
+        while (self.is_any_mirror_behind() || self.is_any_standby_behind()) && self.now < end && !self.stopped
+        {
             self.run_for(POLL);
         }
+    }
+
+    fn is_any_standby_behind(&self) -> bool {
+        let Some(coordinator) = self.coordinators().next().and_then(|place| self.agent(place)) else {
+            return false;
+        };
+        let newest = coordinator.directory();
+        let standbys = newest.nodes.keys().filter(|id| newest.is_standby(**id));
+        let mut agents = standbys.filter_map(|id| self.agent(usize::from(id.0)));
+        agents.any(|agent| agent.directory().version < newest.version)
     }
 
     fn is_any_mirror_behind(&self) -> bool {

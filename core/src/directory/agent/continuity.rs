@@ -306,6 +306,26 @@ mod tests {
         assert!(!names_beginning(&observed));
     }
 
+    /// Whether node 0 takes the report of node 1, when each has applied its changes.
+    fn takes_report(ours: &[Change], theirs: &[Change]) -> bool {
+        let mut receiver = agent(0, ours);
+        let mut sender = agent(1, theirs);
+        receiver.send_heartbeats();
+
+        let heartbeat = Message::Heartbeat { log_end: sender.log.end(), report: Some(sender.report()) };
+        sender.send(receiver.config.address, &heartbeat);
+        deliver(&mut sender, &mut receiver);
+        receiver.observed().nodes[&NodeId(1)].up_for.is_some()
+    }
+
+    #[test]
+    fn a_report_counts_across_a_compaction_but_not_across_a_recovery() {
+        let compacted = [Change::Extend, Change::Compact { nodes: Vec::new() }];
+        assert!(takes_report(&compacted, &[Change::Extend]));
+        assert!(takes_report(&[Change::Extend], &compacted));
+        assert!(!takes_report(&[directory_recovery(1)], &[]));
+    }
+
     #[test]
     fn neither_an_accepted_copy_nor_the_promotion_that_it_gave_up_yields() {
         let promotion = PROMOTED + ACCEPTED_AT - 1;

@@ -152,7 +152,7 @@ impl Agent {
         let is_ours = header.cluster.get() == self.config.cluster.0 && header.command() == Command::Signal;
         let Some(message) = Message::from_bytes(frame.body()).ok().filter(|_| is_ours) else { return };
         if self.on_other_history(from, header, &message) {
-            return;
+            return self.record_across_compaction(from, header, message);
         }
         self.track_process(from, header.incarnation.get(), &message);
         // A node that only has an edge may read the directory, and nothing else.
@@ -191,6 +191,18 @@ impl Agent {
                 self.send(with, &Message::Heartbeat { log_end: self.log.end(), report: None });
             }
             _ => {}
+        }
+    }
+
+    /// A compaction does not change the history. A node that is fetching the compacted log must not count as down.
+    fn record_across_compaction(&mut self, from: Address, header: &FrameHeader, message: Message) {
+        let directory = self.directory();
+        if directory.is_foreign(header.op.get()) || header.view.get() != directory.position().0 {
+            return;
+        }
+
+        if let (Some(node), Message::Heartbeat { report: Some(report), .. }) = (NodeId::of(from), message) {
+            self.record(node, (header.incarnation.get(), header.counter.get()), report);
         }
     }
 
