@@ -27,6 +27,8 @@ def issue(folder: Path, days_left: int) -> x509.Certificate:
     end = datetime.now(UTC) + timedelta(days_left)
     builder = x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
     builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), critical=False)
+    identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())
+    builder = builder.add_extension(identifier, critical=False)
     certificate = builder.not_valid_before(end - timedelta(90)).not_valid_after(end).sign(key, hashes.SHA256())
     folder.mkdir(exist_ok=True)
     (folder / "tls.pem").write_bytes(certificate.public_bytes(PEM))
