@@ -22,10 +22,10 @@ jobs:
       NIGHTLY_PARTS: worlds
       NIGHTLY_SHARE: ${{ matrix.part }}/4
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Resume an earlier attempt
-        uses: actions/cache/restore@v4
+        uses: actions/cache/restore@v5
         with:
           path: target/nightly/journals
           key: swarm-${{ github.run_id }}-${{ matrix.part }}-${{ github.run_attempt }}
@@ -34,13 +34,13 @@ jobs:
         timeout-minutes: 180
       - name: Save the journal for the next attempt
         if: always()
-        uses: actions/cache/save@v4
+        uses: actions/cache/save@v5
         with:
           path: target/nightly/journals
           key: swarm-${{ github.run_id }}-${{ matrix.part }}-${{ github.run_attempt }}
       - name: Keep the journal and the traces of failed seeds
         if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: swarm-${{ matrix.part }}
           path: target/nightly
@@ -57,9 +57,9 @@ jobs:
       NIGHTLY_PARTS: merged
       NIGHTLY_PROFILE: test
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: swarm-*
           merge-multiple: true
@@ -76,7 +76,7 @@ jobs:
       image: rust:1.100-bookworm
       options: --privileged
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # The rehearsal builds the previous release.
           fetch-depth: 0
@@ -85,13 +85,13 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
           node-version: 26
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
           go-version-file: sdk/go/go.mod
           cache: false
@@ -101,7 +101,7 @@ jobs:
           NIGHTLY_PARTS: rehearsal
       - name: Keep the page, the record and the logs
         if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: rehearsal
           path: |
@@ -119,14 +119,14 @@ jobs:
       matrix:
         parts: [bugs deep, unasserted, tests mutants]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/nightly
         env:
           NIGHTLY_PARTS: ${{ matrix.parts }}
       - name: Keep the report
         if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.parts }}
           path: target/nightly
@@ -139,7 +139,7 @@ jobs:
       image: rust:1.100-bookworm
       options: --privileged
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # The upgrade test builds the previous release.
           fetch-depth: 0
@@ -148,20 +148,24 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
           node-version: 26
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
           go-version-file: sdk/go/go.mod
           cache: false
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - run: rustup component add clippy
       - run: rustup target add aarch64-unknown-linux-gnu
       - name: Restore the newest fuzz corpus
-        uses: actions/cache/restore@v4
+        uses: actions/cache/restore@v5
         with:
           path: fuzz/target/fuzz/corpus
           key: fuzz-corpus-${{ github.run_id }}-${{ github.run_attempt }}
@@ -171,20 +175,20 @@ jobs:
           NIGHTLY_WITHOUT: worlds rehearsal bugs deep unasserted tests mutants
       - name: Save the fuzz corpus
         if: always()
-        uses: actions/cache/save@v4
+        uses: actions/cache/save@v5
         with:
           path: fuzz/target/fuzz/corpus
           key: fuzz-corpus-${{ github.run_id }}-${{ github.run_attempt }}
       - name: Keep the failing fuzz inputs
         if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: fuzz-artifacts
           path: fuzz/artifacts
           if-no-files-found: ignore
       - name: Keep the report and the traces of failed seeds
         if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: nightly
           path: target/nightly
