@@ -21,8 +21,8 @@ MAVEN = "mvn --batch-mode --quiet"
 DEPENDENCY = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0"
 TOOLS = [
     "org.openapitools:openapi-generator-cli:7.27.0",
-    f"com.google.protobuf:protoc:4.36.2:exe:linux-{CHIP}",
-    f"io.grpc:protoc-gen-grpc-java:1.85.1:exe:linux-{CHIP}",
+    f"com.google.protobuf:protoc:4.37.1:exe:linux-{CHIP}",
+    f"io.grpc:protoc-gen-grpc-java:1.86.0:exe:linux-{CHIP}",
 ]
 # For each language, in the manual's order: what precedes the generator, and what builds and runs the program.
 STEPS = {
