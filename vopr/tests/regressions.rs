@@ -396,3 +396,8 @@ fn corruption_may_choose_a_node_without_files_during_a_switch() {
 fn a_standby_node_fetches_a_compacted_directory_in_small_pieces() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_064_000_295).unwrap()), None);
 }
+
+#[test]
+fn the_operator_may_repeat_the_replaced_first_attempt_of_a_revocation() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_065_000_690).unwrap()), None);
+}

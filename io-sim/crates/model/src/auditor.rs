@@ -74,6 +74,8 @@ pub(crate) struct Auditor {
     signals: BTreeMap<String, (String, String)>,
     /// The keys that were reported as not committed.
     pub(crate) denied_keys: BTreeSet<String>,
+    /// The users whose revocation was sent again after an attempt with an unknown outcome.
+    pub(crate) retried_revocations: BTreeSet<String>,
     /// The highest `first` that each room has shown, and at which op, by name and epoch.
     pub(crate) firsts: BTreeMap<(String, u64), (u64, u64)>,
     /// One for each fork of the scene, oldest first.
@@ -92,6 +94,7 @@ impl Auditor {
             export: None,
             signals,
             denied_keys,
+            retried_revocations: BTreeSet::new(),
             firsts,
             losses: Vec::new(),
             uncompared: Uncompared::default(),
@@ -224,6 +227,9 @@ impl Auditor {
                 // The first attempt may have made the change, before a later connection began.
                 if matches!(call.method, "block" | "unblock") && !call.is_retry {
                     self.owe_blocks(call, start);
+                }
+                if call.method == "revoke" && call.is_retry {
+                    self.retried_revocations.insert(call.text("user").into());
                 }
             }
             Seen::Answered(call, Answer { outcome: Ok(result), .. }) if call.client == OPERATOR => {

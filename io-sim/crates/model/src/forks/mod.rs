@@ -17,6 +17,7 @@ pub(crate) mod repeats;
 pub(crate) mod targets;
 pub(crate) mod uncompared;
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::auditor::Auditor;
@@ -52,6 +53,8 @@ pub(crate) struct Loss {
     states: Vec<State>,
     /// The writes that were in flight at the fork. The lost history may have executed them since.
     unjudged: Vec<Call>,
+    /// An old file may have the first attempt of these users' revocations, which a later view has replaced.
+    retried_revocations: BTreeSet<String>,
     witness: Option<Witness>,
     pub(crate) is_audited: bool,
 }
@@ -114,7 +117,15 @@ impl Auditor {
 
         // This fork may have taken back what was repeated after earlier ones.
         self.losses.iter_mut().for_each(|loss| loss.witness = None);
-        let loss = Loss { fork: fork.clone(), cluster, states, unjudged, witness: None, is_audited: false };
+        let loss = Loss {
+            fork: fork.clone(),
+            cluster,
+            states,
+            unjudged,
+            retried_revocations: self.retried_revocations.clone(),
+            witness: None,
+            is_audited: false,
+        };
         self.uncompared.add(&people, &loss, self.shards.home("") == fork.shard);
         self.losses.push(loss);
     }

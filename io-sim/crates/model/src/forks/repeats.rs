@@ -88,8 +88,7 @@ impl Loss {
             return true;
         }
         if call.method == "revoke" {
-            let mut times = self.states.iter().filter_map(|it| it.revoked.get(user));
-            return times.any(|time| call.number("before").is_none_or(|it| it == *time));
+            return self.explains_revocation(user, call.number("before"));
         }
 
         let mut lost = self.states.iter().filter_map(|state| same_room(state, name, epoch));
@@ -119,6 +118,13 @@ impl Loss {
                     && lost.any(|room| room.standing(user).role.name() == call.text("role"))
             }
         }
+    }
+
+    /// A replaced attempt has an earlier time than its retry, so it revokes no token that the retry has left valid.
+    fn explains_revocation(&self, user: &str, before: Option<u64>) -> bool {
+        let was_retried = self.retried_revocations.contains(user);
+        let mut times = self.states.iter().filter_map(|it| it.revoked.get(user));
+        times.any(|time| before.is_none_or(|it| it == *time || (was_retried && it < *time)))
     }
 
     /// Whether the operator's plan could see that a client had erased the entry.
