@@ -1,5 +1,6 @@
 """The encrypted rooms and their users."""
 
+import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from random import Random
@@ -17,6 +18,10 @@ VISITOR = "val"
 # The part of the commuter's actions after which it goes offline.
 COMMUTE_SHARE = 0.15
 CATCH_UP_SECONDS = 60
+# Longer than any device waits for its turn to answer an ask.
+SILENT_SECONDS = 10
+# After the laptop's start, the other devices send about one handshake a second. Their number grows with the run.
+ANSWERS_SECONDS = 300
 
 
 class EncryptedRooms:
@@ -71,6 +76,22 @@ class EncryptedRooms:
                 self.activities.attempt(str(device), partial(self.catch_up, device, room))
                 self.activities.attempt(str(device), partial(self.record_view, device, room))
         self.guest.app.do("sync", room=TEAM)
+        self.wait_for_silence()
+
+    def wait_for_silence(self) -> None:
+        """The stores can be compared only when no room grows. Devices that answer each other for ever fail here."""
+        first_seen: dict[tuple[int, ...], float] = {}
+
+        def is_silent() -> bool:
+            heads = tuple(map(self.head_of, self.commuter.rooms))
+            now = time.monotonic()
+            return now - first_seen.setdefault(heads, now) >= SILENT_SECONDS
+
+        self.activities.wait("the devices' last handshakes", is_silent, ANSWERS_SECONDS)
+
+    def head_of(self, room: str) -> int:
+        info = self.activities.stage.backend.call(self.tenant, "room_info", room=room, consistency="linearizable")
+        return int(info["head"])
 
     def catch_up(self, device: Device, room: str) -> None:
         def is_readable() -> bool:
