@@ -97,7 +97,7 @@ impl World<'_> {
         self.enter(Phase::Audit);
     }
 
-    /// The last writes can outrun the mirrors, and the last change the copies of the directory. The final checks report
+    /// A mirror may lack the last writes, and a standby node the last version of the directory. The final checks report
     /// one that is still behind after this wait.
     fn let_copies_catch_up(&mut self) {
         let end = self.now.after(COPIES_WITHIN);

@@ -20,7 +20,7 @@ COMMUTE_SHARE = 0.15
 CATCH_UP_SECONDS = 60
 # Longer than any device waits for its turn to answer an ask.
 SILENT_SECONDS = 10
-# After the laptop's start, the other devices send about one handshake a second. Their number grows with the run.
+# After the laptop's start, its user's devices send about one handshake a second for a while.
 ANSWERS_SECONDS = 300
 
 
