@@ -7,7 +7,19 @@ from collections.abc import Iterator
 from rehearsal.checks.findings import Finding, require
 from rehearsal.expected import Expected, Text, path_of
 from rehearsal.observe.observed import Observed
-from rehearsal.record import Attempt, Deletion, ForbiddenRead, Loss, Membership, OperatorStep, Record, Room, Shown
+from rehearsal.record import (
+    Attempt,
+    Block,
+    Deletion,
+    Failed,
+    ForbiddenRead,
+    Loss,
+    Membership,
+    OperatorStep,
+    Record,
+    Room,
+    Shown,
+)
 
 # The kinds of rooms whose texts may be in a store. The other stores serve all rooms.
 ROOM_KINDS_BY_STORE = {"peer": ("global",), "bridge": (), "logs": ()}
@@ -173,9 +185,17 @@ def stores_have_only_their_rooms(record: Record, observed: Observed) -> Iterator
                     yield Finding(store.name, f"{text} can be read in {file}")
 
 
+def a_block_was_put_to_the_test(record: Record, observed: Observed) -> Iterator[Finding]:
+    """The users report each write that gets past a block, which shows nothing in a run without one."""
+    blocked_rooms = {path_of(block) for block in record.all(Block, is_blocked=True)}
+    is_tested = any(path_of(refusal) in blocked_rooms for refusal in record.all(Failed, error="blocked"))
+    yield from require(is_tested, "blocks", "write that a block has refused")
+
+
 RULES = (
     users_received_only_their_rooms,
     a_deletion_was_put_to_the_test,
+    a_block_was_put_to_the_test,
     forbidden_reads_were_refused,
     only_members_can_read_at_the_end,
     searches_find_only_readable_rooms,

@@ -5,13 +5,15 @@ from collections.abc import Iterator
 from rehearsal.checks.findings import Finding, require
 from rehearsal.observe.observed import Observed
 from rehearsal.record import AlertSample, Outage, Record
-from rehearsal.report.waits import waits_in
+from rehearsal.report.waits import waits_by_step, waits_in
 
 PLACE = "Prometheus"
 # The time that a scrape, an evaluation and a sample take together.
 DELAY_SECONDS = 5
 # A probe that waits for longer has met an outage, whether or not a step has recorded one.
 WAIT_SECONDS_MAX = 20
+# The only step in which a shard loses its quorum.
+OUTAGE_STEP = "lost-region"
 # The alerts that can explain why a user cannot send.
 SENDING_ALERTS = [
     "TigerChatUnavailable",
@@ -42,6 +44,15 @@ def long_waits_raise_alerts(record: Record, observed: Observed) -> Iterator[Find
             )
 
 
+def only_a_lost_region_stops_users(record: Record, observed: Observed) -> Iterator[Finding]:
+    """A node that is down raises an alert in any case, so the alerts alone would excuse a failed failover."""
+    for step, waits in waits_by_step(record).items():
+        longest = max((wait.seconds for wait in waits if wait.is_probe), default=0)
+        name = step.name if step else "no step"
+        if longest > WAIT_SECONDS_MAX and name != OUTAGE_STEP:
+            yield Finding("probes", f"a probe has waited for {longest:.0f} s during {name}")
+
+
 def missing_alerts(record: Record, outage: Outage) -> Iterator[Finding]:
     samples = [it for it in record.all(AlertSample) if outage.began <= it.time <= outage.time + DELAY_SECONDS]
     subject = f"{outage.name} ({outage.time - outage.began:.0f} s)"
@@ -64,4 +75,4 @@ def no_alert_is_left(record: Record, observed: Observed) -> Iterator[Finding]:
         yield Finding(PLACE, f"an alert is still {alert}")
 
 
-RULES = (outages_raise_alerts, long_waits_raise_alerts, no_alert_is_left)
+RULES = (outages_raise_alerts, long_waits_raise_alerts, only_a_lost_region_stops_users, no_alert_is_left)

@@ -39,6 +39,7 @@ class SmallRun:
         self.show(self.send("edit", edits="kept"))
 
         self.delete_guest()
+        self.block("bob")
         self.remove("bob")
         self.add(facts.ForbiddenRead, user="bob", method="history", error="not_member", began=self.now)
         self.add(facts.AlertSample, firing=["Down"])
@@ -89,6 +90,11 @@ class SmallRun:
 
     def remove(self, user: str) -> None:
         self.add(facts.Membership, user=user, is_member=False, began=self.now, seq=len(self.history))
+
+    def block(self, target: str) -> None:
+        self.add(facts.Block, room="direct", user="ada", target=target, is_blocked=True, began=self.now)
+        self.attempt("unwanted", room="direct", user=target)
+        self.add(facts.Failed, room="direct", marker="unwanted", error="blocked")
 
     def delete_guest(self) -> None:
         self.add(facts.Room, room="lounge", kind="private", members=["ada", "guest"])

@@ -320,6 +320,21 @@ def test_a_long_wait_of_a_probe_needs_an_alert_that_explains_it(run, seconds, fi
     assert (run.failures([alerts.long_waits_raise_alerts]) == []) == passes
 
 
+@pytest.mark.parametrize(("step", "passes"), [("lost-region", True), ("lost-disk", False)])
+def test_a_probe_may_wait_long_only_for_a_lost_region(run, step, passes):
+    run.add(facts.Room, room="probe", kind="probe", members=["ada"])
+    probe = run.attempt("probe", room="probe")
+    run.now += 22
+    run.commit(probe)
+    run.add(facts.OperatorStep, name=step, began=probe.time)
+    assert (run.failures([alerts.only_a_lost_region_stops_users]) == []) == passes
+
+
+def test_a_run_without_a_block_fails():
+    (finding,) = access.a_block_was_put_to_the_test(facts.Record(), Observed())
+    assert finding.message.startswith("nothing to judge")
+
+
 def test_an_alert_must_name_each_node_of_its_outage(run):
     sample = run.add(facts.AlertSample, firing=["Down", "Full"], instances={"Down": ["a", "c"], "Full": ["b"]})
     run.add(facts.Outage, name="two", began=sample.time, alerts=["Down"], instances=["a", "b"])

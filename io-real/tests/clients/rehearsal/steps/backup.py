@@ -5,11 +5,15 @@ import json
 import tempfile
 import time
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 
 from operated import Site
-from rehearsal.record import Record, Room
+from rehearsal.expected import path_of
+from rehearsal.observe.observed import Entry
+from rehearsal.observe.served import read_history
+from rehearsal.record import Ack, Record, Room
 from rehearsal.stage import Stage
 from rehearsal.stage.backend import Backend
 from rehearsal.stage.deployment import TIMEOUTS
@@ -45,15 +49,43 @@ def restored_copy(stage: Stage, backup: Path) -> Iterator[Site]:
         yield copy.start()
 
 
+@dataclass(frozen=True)
+class History:
+    room: Room
+    entries: list[Entry]
+
+
+def read_local_rooms(stage: Stage, record: Record) -> list[History]:
+    """A copy does not serve its global rooms, because it cannot ask their peers."""
+    used = {path_of(ack) for ack in record.all(Ack)}
+    rooms = [room for room in record.all(Room) if room.kind != "global" and path_of(room) in used]
+    return [History(room, read_history(stage.backend, room)) for room in rooms]
+
+
+def expect_in_copy(history: History, copy: Backend) -> None:
+    """Users continue during the backup, so the copy may have further entries and erasures."""
+    path = path_of(history.room)
+    restored = read_history(copy, history.room)
+    assert len(restored) >= len(history.entries), f"the copy has only {len(restored)} entries of {path}"
+
+    for original, entry in zip(history.entries, restored, strict=False):
+        is_erased_later = entry.is_erased and entry.chain == original.chain
+        assert entry == original or is_erased_later, f"the copy has {entry} in {path}, and not {original}"
+
+
 def back_up_and_restore(stage: Stage, record: Record, random: Random) -> None:
     witness = Witness.in_new_room(stage, record, random.choice(stage.tenants), "witness-backup")
     before = witness.send(has_file=True)
+    histories = read_local_rooms(stage, record)
 
     with backup_of(stage) as backup, restored_copy(stage, backup) as copy:
         after = witness.send(has_file=True)
 
         # What happens in the copy stays out of the record, so the checks report any effect on production.
         backend = Backend([copy["a"]], stage.backend.keys)
+        for history in histories:
+            expect_in_copy(history, backend)
+
         tester = Witness(backend, Record(), witness.tenant, witness.room)
         tester.expect(before)
         assert tester.can_download(before), "the copy does not serve a file of its backup"
