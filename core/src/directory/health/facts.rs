@@ -147,7 +147,8 @@ impl Fact {
                 "files_missing",
                 &format!("the data file of node {node} is missing"),
                 &format!(
-                    "mount its volume, or if that is gone and a quorum remains, run `tigerctl replace {node}`"
+                    "mount its volume. If that is gone, run `tigerctl replace {node}` while a quorum remains, and \
+                     otherwise `tigerctl recover`"
                 ),
             ),
             Self::TenantUnplaced { name } => Finding::degraded(
