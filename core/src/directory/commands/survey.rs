@@ -1,9 +1,11 @@
 //! What an operator learns by asking every node for its status.
 
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::directory::health::UPDATE_KEYS;
 use crate::directory::{Directory, NodeReport, Observed, ReplicaReport, Sighting, quorum_answers};
 use crate::order::Collect as _;
 use crate::types::ShardId;
@@ -22,6 +24,8 @@ pub struct NodeAnswer {
     pub name: String,
     /// Its replica id according to the configuration. An edge-only node has none.
     pub replica_id: Option<u16>,
+    /// It runs, but does not accept the operator's key, or has a key that the operator lacks. It may still serve clients.
+    pub has_other_keys: bool,
     /// Whether it has answered. The fields below are empty otherwise.
     pub is_up: bool,
     /// The product version.
@@ -30,6 +34,15 @@ pub struct NodeAnswer {
     pub members: Option<KnownMembers>,
     /// Its edge should serve, and is not ready.
     pub lacks_session: bool,
+}
+
+impl NodeAnswer {
+    /// Why a command cannot ask this node although it runs, and the remedy.
+    pub(super) fn key_mismatch(&self) -> Option<String> {
+        let name = &self.name;
+        self.has_other_keys
+            .then(|| format!("node {name} runs, but it and this operator know different keys: {UPDATE_KEYS}"))
+    }
 }
 
 #[derive(Clone, Debug, Default)]

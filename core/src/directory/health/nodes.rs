@@ -105,7 +105,7 @@ fn of_replica(
     let remedy = match replica.state {
         ReplicaState::Failed => "correct what its log reports, and the replica starts again".into(),
         ReplicaState::Lost => "`tigerctl rebalance` shows what that waits for".into(),
-        ReplicaState::NoQuorum => "start its peers, or check its links".into(),
+        ReplicaState::NoQuorum => "start its peers, or check its links and the keys that it knows".into(),
         _ => wait_for(&node.name),
     };
     let detail = if replica.detail.is_empty() { String::new() } else { format!(" ({})", replica.detail) };
@@ -122,7 +122,8 @@ pub(super) fn problem(directory: &Directory, shards: &[Shard<'_>], node: &Survey
     if let Some(outsider) = outsider(directory, shards, node) {
         return Some(outsider);
     }
-    if node.id.is_some_and(|id| directory.is_lost(id)) {
+    let refuses = matches!(node.presence, Presence::Refuses(_));
+    if !refuses && node.id.is_some_and(|id| directory.is_lost(id)) {
         return super::regions::of_standby(directory);
     }
     match &node.presence {

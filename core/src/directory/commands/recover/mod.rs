@@ -114,6 +114,8 @@ impl Situation<'_> {
             return Err(impossible(cause).into());
         }
 
+        self.require_known_keys()?;
+
         let planner = self.planner(inquiry)?;
         let reclaimed_region = planner.as_ref().and_then(RecoveryPlanner::reclaimed_region);
         check_reclaim(reclaimed_region, self.reclaim)?;

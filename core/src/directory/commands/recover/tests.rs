@@ -62,6 +62,26 @@ fn plan(version: &str, backup: Option<Survivor>, empty: &[ShardId]) -> Result<Re
 }
 
 #[test]
+fn a_node_that_runs_with_other_keys_is_not_taken_for_lost() {
+    let running =
+        NodeAnswer { name: "n0".into(), replica_id: Some(0), has_other_keys: true, ..NodeAnswer::default() };
+    let situation = Situation {
+        cluster: ClusterId(1),
+        log: &DirectoryLog::default(),
+        survey: &Survey { nodes: vec![running] },
+        lost: &[FIRST_SHARD],
+        empty: &[FIRST_SHARD],
+        reclaim: None,
+        saved_directory: None,
+        next_replica: ReplicaId(1),
+    };
+
+    let PlanError::Refused(objection) =
+        situation.plan(&mut Copies { files: Vec::new(), backup: None }).unwrap_err();
+    assert!(Refusal::from(objection).cause.starts_with("node n0 runs"));
+}
+
+#[test]
 fn a_standby_gets_no_vote_and_a_node_that_answers_comes_first() {
     let plan = plan("0.1.3", None, &[FIRST_SHARD]).unwrap();
     assert_eq!(plan.shards[0].nodes, ["n1", "n0", "n2"]);

@@ -120,7 +120,11 @@ impl Promotion<'_> {
     fn require_silence(&self, directory: &Directory, survey: &Survey) -> Result<(), Refusal> {
         let name = self.region;
         let is_other = |node: &NodeAnswer| region_of(directory, &node.name).is_some_and(|it| it != name);
-        let Some(node) = survey.nodes.iter().find(|it| it.is_up && is_other(it)) else { return Ok(()) };
+        let mut others = survey.nodes.iter().filter(|it| is_other(it));
+        if let Some(mismatch) = others.clone().find_map(NodeAnswer::key_mismatch) {
+            return Err(Refusal::new(ErrorCode::RegionAnswers, format!("{mismatch}, or stop that node")));
+        }
+        let Some(node) = others.find(|it| it.is_up) else { return Ok(()) };
 
         let cause = format!(
             "node {} of the other region answers: stop it, or run `tigerctl region switch {name}`, which loses nothing",

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::{has_lost_region, not_ready};
 use crate::directory::commands::{NodeAnswer, Survey};
+use crate::directory::health::UPDATE_KEYS;
 use crate::directory::requests::invalid;
 use crate::directory::{Directory, NodeId, NodeReport, Observed, Refusal};
 use crate::shard::map::DIRECTORY;
@@ -33,10 +34,15 @@ pub fn stopped_nodes(
     version: u64,
 ) -> Result<Vec<String>, String> {
     let nodes = lost_nodes(directory, survey);
+    if let Some(mismatch) = nodes.iter().find_map(|it| it.key_mismatch()) {
+        return Err(mismatch);
+    }
+
     let may_write = |report: &NodeReport| report.version < version || !report.replicas.is_empty();
     if let Some(node) = nodes.iter().find(|it| it.report.as_ref().is_some_and(may_write)) {
         return Err(format!(
-            "node {} has not learned of the promotion: it must reach the active region",
+            "node {} has not learned of the promotion: it must reach the active region. If all keys there have changed, \
+             {UPDATE_KEYS}",
             node.name
         ));
     }
@@ -106,7 +112,7 @@ pub fn require_old_files(
 /// Refuses the removal of a lost region that can rejoin, because no command reads its files afterwards.
 pub fn check_removal(directory: &Directory, survey: &Survey, region: &str) -> Result<(), Refusal> {
     let nodes = lost_nodes(directory, survey);
-    let up = nodes.iter().filter(|node| node.report.is_some()).count();
+    let up = nodes.iter().filter(|node| node.report.is_some() || node.has_other_keys).count();
     let is_standby = directory.standby().is_some_and(|it| it.name == region);
 
     if is_standby && 2 * up > nodes.len() {

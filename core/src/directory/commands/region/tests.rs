@@ -1,4 +1,5 @@
 use super::*;
+use crate::directory::commands::{NodeAnswer, Survey};
 use crate::directory::testing::{cluster, node, sizes};
 use crate::directory::{Change, NewShard, NodeId, Observed, Recovery, RegionChange};
 use crate::shard::lineage::Survivor;
@@ -20,6 +21,37 @@ fn promoted() -> Directory {
     let change = RegionChange::Promote { name: "west".into(), id: ClusterId(7) };
     directory.apply(&Change::Region { change }).unwrap();
     directory
+}
+
+/// The nodes of the first region run, and refuse the operator's key.
+fn main_with_other_keys(directory: &Directory) -> Survey {
+    let answer = |id: u16| NodeAnswer {
+        name: directory.nodes[&NodeId(id)].name.clone(),
+        replica_id: Some(id),
+        has_other_keys: true,
+        ..NodeAnswer::default()
+    };
+    Survey { nodes: (0..3).map(answer).collect() }
+}
+
+#[test]
+fn a_region_that_runs_with_other_keys_is_not_given_up_by_a_promotion() {
+    let directory = with_standby();
+    let promotion = Promotion { region: "west", is_partial: true, accepts_loss: true };
+
+    let refusal = promotion.stage(&directory, &main_with_other_keys(&directory)).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::RegionAnswers);
+    assert!(promotion.stage(&directory, &Survey::default()).is_ok());
+}
+
+#[test]
+fn a_lost_region_that_runs_with_other_keys_is_neither_removed_nor_taken_for_stopped() {
+    let directory = promoted();
+    let survey = main_with_other_keys(&directory);
+
+    assert!(rejoin::check_removal(&directory, &survey, "main").is_err());
+    let obstacle = rejoin::stopped_nodes(&directory, &survey, "main", directory.version).unwrap_err();
+    assert!(obstacle.contains("tigerctl config show"), "{obstacle}");
 }
 
 #[test]

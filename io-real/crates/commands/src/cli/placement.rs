@@ -152,7 +152,7 @@ pub(crate) struct RotateKey {
     /// Return while both keys are trusted. The same command without this flag finishes.
     #[arg(long, requires = "to")]
     pub no_wait: bool,
-    /// Do not wait until the standby region has the new key, despite `node.refuse_unsafe`. After a promotion, that region would trust only the old one.
+    /// Continue although the standby region lacks the new key or has not rejoined, despite `node.refuse_unsafe`. That region trusts only the old key.
     #[arg(long)]
     pub without_standby: bool,
     #[command(flatten)]

@@ -82,6 +82,8 @@ pub(crate) struct Seen {
     pub presence: Option<Presence>,
     #[serde(skip)]
     pub report: Option<NodeReport>,
+    #[serde(skip)]
+    pub has_other_keys: bool,
 }
 
 impl Seen {
@@ -102,6 +104,7 @@ impl Seen {
         NodeAnswer {
             name: self.name.clone(),
             replica_id: self.replica_id,
+            has_other_keys: self.has_other_keys,
             is_up: status.is_some(),
             version: status.map(|it| it.version.clone()).unwrap_or_default(),
             report: self.report.clone(),
@@ -210,6 +213,7 @@ impl Fleet {
             address: remote.address.to_string(),
             replica_id: self.node(&remote.name).ok().and_then(|node| Some(node.replica?.0)),
             error: answer.as_ref().err().map(ToString::to_string),
+            has_other_keys: answer.as_ref().is_err_and(LinkError::is_about_keys),
             presence: Some(presence(self.directory(), &answer)),
             report: answer.as_ref().ok().and_then(NodeStatus::decode_report),
             status: answer.ok().map(|status| NodeStatus { report: None, health: None, ..status }),

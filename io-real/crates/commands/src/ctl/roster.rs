@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
+use tigerchat_core::directory::health::UPDATE_KEYS;
 use tigerchat_core::directory::{NodeId, PeerEntry};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::order::Collect as _;
@@ -56,7 +57,7 @@ pub(super) fn await_adoption(fleet: &mut Fleet, timeout: Duration) -> Result<(),
 /// Waits until most nodes of the standby have our version of the directory, so that a promotion keeps it.
 fn await_standby(fleet: &mut Fleet, timeout: Duration, advice: &str) -> Result<(), FleetError> {
     let version = fleet.directory().version;
-    // A lost region cannot be promoted, and takes this directory when it rejoins.
+    // A lost region cannot be promoted.
     let Some(standby) = fleet.directory().standby().filter(|it| it.lost.is_none()).cloned() else {
         return Ok(());
     };
@@ -173,6 +174,12 @@ pub(crate) fn rotate_key(fleet: &mut Fleet, path: &Path, args: &RotateKey) -> Re
         );
         return Err(FleetError::Refused(ErrorCode::PlacementInvalid, cause).into());
     }
+    let refuses_unsafe: bool = fleet.config.values.parsed("node.refuse_unsafe");
+    let needs_standby = refuses_unsafe && !args.without_standby;
+    if needs_standby && node.replica.is_some() {
+        require_no_lost_region(fleet)?;
+    }
+
     let new = match &args.to {
         Some(file) => ensure_key(file)?,
         None if is_own => prepare_key(&fleet.config)?,
@@ -181,8 +188,7 @@ pub(crate) fn rotate_key(fleet: &mut Fleet, path: &Path, args: &RotateKey) -> Re
     node.keys.retain(|key| *key != new);
     node.keys.push(new);
     set_keys(fleet, &node)?;
-    let refuses_unsafe: bool = fleet.config.values.parsed("node.refuse_unsafe");
-    if refuses_unsafe && !args.without_standby {
+    if needs_standby {
         let advice =
             format!(", so a promotion would lock {name} out: start its nodes, or give --without-standby");
         await_standby(fleet, timeout, &advice)?;
@@ -208,19 +214,52 @@ pub(crate) fn rotate_key(fleet: &mut Fleet, path: &Path, args: &RotateKey) -> Re
         Ok((!has_changed)
             .then(|| format!("node {name} does not use its new key yet. If that lasts, see its log")))
     })?;
-    set_keys(fleet, &Node { keys: vec![new], ..node })?;
+    set_keys(fleet, &Node { keys: vec![new], ..node.clone() })?;
+
     println!(
         "{name} has the key {new}. Its old key is withdrawn, and still verifies receipts and audit logs"
     );
+    Ok(report_rotation(fleet, &node)?)
+}
+
+/// A lost region learns of its promotion from a node whose key it knows. Without one, it continues to serve.
+fn require_no_lost_region(fleet: &Fleet) -> Result<(), FleetError> {
+    let Some(lost) = fleet.directory().standby().filter(|it| it.lost.is_some()) else { return Ok(()) };
+
+    let name = &lost.name;
+    let cause = format!(
+        "{name} has not rejoined, and needs a key that it knows to learn of the promotion: run `tigerctl region rejoin \
+         {name}` or `tigerctl region remove {name}` first, or give --without-standby"
+    );
+    Err(FleetError::Refused(ErrorCode::RegionNotReady, cause))
+}
+
+/// Prints what still depends on the withdrawn key.
+fn report_rotation(fleet: &mut Fleet, rotated: &Node) -> Result<(), FleetError> {
     println!("a backup that the old key has signed now needs --signed-by with that key");
-    if is_own {
+    if rotated.address.is_none() {
         println!(
             "warning: copies of this folder no longer work. Replace them now, or give each place an operator of its own, \
              above all a standby region (docs/operating/regions.md)"
         );
     }
+    if rotated.replica.is_some() {
+        warn_of_absent_nodes(fleet);
+    }
+
     report_standby(fleet);
-    Ok(print_problems(fleet)?)
+    print_problems(fleet)
+}
+
+fn warn_of_absent_nodes(fleet: &mut Fleet) {
+    let nodes = fleet.survey();
+    let absent = Vec::from_iter(nodes.iter().filter(|it| it.status.is_none()).map(|it| it.name.as_str()));
+    if !absent.is_empty() {
+        println!(
+            "warning: no answer from {}. If the keys of all other nodes change before a node returns, {UPDATE_KEYS}",
+            printable(&absent.join(", "))
+        );
+    }
 }
 
 /// Leaves the rest of a node's entry as it is.

@@ -68,6 +68,11 @@ impl LinkError {
         })
     }
 
+    /// Whether a node runs at the address, but one side does not accept the other's key.
+    pub fn is_about_keys(&self) -> bool {
+        matches!(self, Self::UnknownKey(_) | Self::Distrusted | Self::Withdrawn)
+    }
+
     /// Whether the host answered that nothing listens on the port.
     pub(crate) fn is_refused_connection(&self) -> bool {
         matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused)

@@ -37,6 +37,14 @@ def promote(site, users, **options):
     return site.region("promote", "west", "--accept-loss", **options)
 
 
+def update_keys(site, name):
+    tables = re.compile(r"^\[nodes\..*\n(?:[^\[\n].*\n|\n)*", re.MULTILINE)
+    current = "".join(tables.findall(site.ctl("config", "show")))
+    config = site.folder / name / "tigerchat.toml"
+    config.write_text(tables.sub("", config.read_text()) + "\n" + current)
+    assert "reloaded" in site[name].reload()
+
+
 def add_device(users, device):
     users.ok("device_set", "ada", device=device, version=1, certificate="Y2VydA==")
 
@@ -152,6 +160,31 @@ def test_withdrawn_keys_are_withdrawn_again(tmp_path, folder):
         assert "connect" in site.call("x", "connect", site["a"].mint("ada", "--tenant", "acme"))
         site.heals()
         assert "copies of this folder no longer work" in site.ctl("node", "rotate-key", "operator")
+
+
+@pytest.mark.slow
+def test_a_lost_region_that_knows_no_current_key_is_not_removed_and_can_rejoin(tmp_path):
+    with Regions(tmp_path) as site:
+        users = with_standby(site)
+        cut_off_west(site, users)
+        users.ok("block", "ada", user="eve")
+        promote(site, users)
+
+        assert "main has not rejoined" in site.ctl("node", "rotate-key", "x", code=1)
+        for name in WEST:
+            assert "no answer from a, b, c" in site.ctl("node", "rotate-key", name, "--without-standby")
+        site.ctl("node", "rotate-key", "operator")
+
+        for name in MAIN:
+            site.spawn(name)
+        wait_until("all refuse the operator", lambda: site.ctl("status", code=1).count("cannot be asked") == 3)
+        assert "region rejoin main" in site.ctl("--yes", "region", "remove", "main", code=1)
+        assert "tigerctl config show" in site.ctl("region", "rejoin", "main", "--timeout", "1s", code=1)
+
+        for name in MAIN:
+            update_keys(site, name)
+        site.region("rejoin", "main", "--out", tmp_path / "lost.jsonl")
+        assert users.is_blocked("eve", "ada")
 
 
 @pytest.mark.slow
