@@ -401,3 +401,8 @@ fn a_standby_node_fetches_a_compacted_directory_in_small_pieces() {
 fn the_operator_may_repeat_the_replaced_first_attempt_of_a_revocation() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_065_000_690).unwrap()), None);
 }
+
+#[test]
+fn an_older_store_waits_for_a_linked_device_whose_revocation_reached_no_room() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_067_006_291).unwrap()), None);
+}

@@ -81,7 +81,8 @@ impl<S: Suite> Scenario<S> {
         Ok(())
     }
 
-    /// A transfer fails while the cluster does not list its recipient, whose link a fork has lost.
+    /// A transfer fails while the cluster does not list its recipient, whose link a fork has lost. So does the transfer of
+    /// an older store that has missed the recipient's revocation.
     pub(crate) fn excuses_failed_flush(
         &self,
         at: usize,
@@ -90,10 +91,14 @@ impl<S: Suite> Scenario<S> {
     ) -> bool {
         let is_flush = matches!(command, Some(Command::History(HistoryCommand::Flush)));
         let lacks_recipient = outcome.as_ref().is_err_and(|it| it.is(Cause::DeviceUnknown));
-        let mut siblings = self.hosts.iter().filter(|it| it.user == self.hosts[at].user);
-        let has_lost_link = self.ledger.forks > 0 && siblings.any(|it| it.options.link && !it.is_ready);
+        let sender = &self.hosts[at];
+        let mut linked = self.hosts.iter().filter(|it| it.user == sender.user && it.options.link);
+        let has_lost_link = self.ledger.forks > 0 && linked.clone().any(|it| !it.is_ready);
+        let is_awaited = |id: &str| sender.store.sends_history_to(id) && !sender.store.has_revoked(id);
+        let has_missed_revocation =
+            sender.was_restored && linked.any(|it| it.is_revoked && is_awaited(&it.id));
 
-        let is_excused = is_flush && lacks_recipient && has_lost_link;
+        let is_excused = is_flush && lacks_recipient && (has_lost_link || has_missed_revocation);
         self.ledger.exceptions().extend(is_excused.then_some("device-lacks-linked-device"));
         is_excused
     }

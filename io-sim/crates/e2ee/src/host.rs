@@ -82,6 +82,18 @@ impl Store {
         key.map(|it| self.json(it)).unwrap_or_default()
     }
 
+    /// Whether the store has a revocation of the device with this id.
+    pub(crate) fn has_revoked(&self, device: &str) -> bool {
+        self.records.keys().any(|it| it.starts_with("revoked/") && it.ends_with(device))
+    }
+
+    /// Whether the store has a transfer of history to the device with this id.
+    pub(crate) fn sends_history_to(&self, device: &str) -> bool {
+        let mut vaults =
+            self.records.keys().filter(|it| it.starts_with("vault/") && it.ends_with("/progress"));
+        vaults.any(|it| self.json(it)["role"]["Sender"]["device"] == device)
+    }
+
     pub(crate) fn has_joined_group(&self) -> bool {
         matches!(self.room_state()["standing"].as_str(), Some("Current" | "Stale"))
     }

@@ -48,7 +48,7 @@ impl Ledger {
     /// Notes the revocations that the sender of the next draft knows, unless an older store may take them away.
     pub(crate) fn note_sender(&mut self, host: &Host<impl Crypto>) {
         for theft in self.thefts.iter_mut().filter(|_| host.backup.is_none()) {
-            if host.store.records.keys().any(|it| it.starts_with("revoked/") && it.ends_with(&theft.owner)) {
+            if host.store.has_revoked(&theft.owner) {
                 theft.informed.push(self.drafts.len());
             }
         }
