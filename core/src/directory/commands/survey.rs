@@ -6,7 +6,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::directory::health::UPDATE_KEYS;
-use crate::directory::{Directory, NodeReport, Observed, ReplicaReport, Sighting, quorum_answers};
+use crate::directory::{Directory, NodeReport, Observed, Refusal, ReplicaReport, Sighting, quorum_answers};
+use crate::errors::ErrorCode;
 use crate::order::Collect as _;
 use crate::types::ShardId;
 
@@ -38,10 +39,15 @@ pub struct NodeAnswer {
 
 impl NodeAnswer {
     /// Why a command cannot ask this node although it runs, and the remedy.
-    pub(super) fn key_mismatch(&self) -> Option<String> {
-        let name = &self.name;
-        self.has_other_keys
-            .then(|| format!("node {name} runs, but it and this operator know different keys: {UPDATE_KEYS}"))
+    #[must_use]
+    pub fn key_mismatch(&self) -> Option<String> {
+        self.has_other_keys.then(|| {
+            format!(
+                "node {} runs, but it and this operator know different keys: use the operator's current folder, or \
+                 {UPDATE_KEYS}, or stop it",
+                self.name
+            )
+        })
     }
 }
 
@@ -64,6 +70,16 @@ impl Survey {
     #[must_use]
     pub fn is_up(&self, name: &str) -> bool {
         self.nodes.iter().any(|node| node.name == name && node.is_up)
+    }
+
+    /// Call it before a recovery. A node that cannot be asked looks lost, although it may have the best copy, or be part of
+    /// a quorum that serves.
+    pub fn require_known_keys(&self) -> Result<(), Refusal> {
+        let mut hosts = self.nodes.iter().filter(|node| node.replica_id.is_some());
+        match hosts.find_map(NodeAnswer::key_mismatch) {
+            Some(mismatch) => Err(Refusal::new(ErrorCode::RecoveryImpossible, mismatch)),
+            None => Ok(()),
+        }
     }
 
     /// The nodes that answer and can have replicas.

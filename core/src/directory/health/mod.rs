@@ -39,9 +39,10 @@ pub use self::watch::{Watch, silence_max};
 use super::state::{Directory, NodeState};
 use crate::types::ShardId;
 
-/// The remedy for a node or an operator that has missed the rotation of every key that it knew.
+/// The remedy for a node that has missed the rotation of every key that it knew.
 #[doc(hidden)]
-pub const UPDATE_KEYS: &str = "replace [nodes] in the outdated configuration with that of `tigerctl config show`, and send its node SIGHUP";
+pub const UPDATE_KEYS: &str =
+    "give that node the current [nodes] tables (`tigerctl config show`) and send it SIGHUP";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]

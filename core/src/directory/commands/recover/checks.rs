@@ -5,8 +5,8 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use super::{Choice, Location, Situation};
-use crate::directory::commands::{NodeAnswer, title};
-use crate::directory::{NodeId, Refusal};
+use crate::directory::Refusal;
+use crate::directory::commands::title;
 use crate::errors::ErrorCode;
 use crate::types::ShardId;
 
@@ -63,17 +63,6 @@ pub(super) fn check_reclaim(needed: Option<&str>, ordered: Option<&str>) -> Resu
 }
 
 impl Situation<'_> {
-    /// A node that cannot be asked looks lost, although it may have the best copy, or be part of a quorum that serves.
-    pub(super) fn require_known_keys(&self) -> Result<(), Refusal> {
-        let is_needed =
-            |node: &&NodeAnswer| node.replica_id.is_some_and(|id| !self.directory().is_lost(NodeId(id)));
-
-        match self.survey.nodes.iter().filter(is_needed).find_map(NodeAnswer::key_mismatch) {
-            Some(mismatch) => Err(impossible(format!("{mismatch}, or stop that node"))),
-            None => Ok(()),
-        }
-    }
-
     /// A file from before a split gives up the other side's rooms when it is forked. It may be their only copy, unless that
     /// side has a quorum or is recovered too.
     pub(super) fn check_other_sides(&self, choices: &[Choice]) -> Result<(), Objection> {

@@ -45,6 +45,7 @@ impl LossWatch {
         asked_after: Duration,
     ) -> Result<Option<Vec<ShardId>>, Refusal> {
         if survey.hosts().next().is_none() {
+            survey.require_known_keys()?;
             let cause =
                 "no node with replicas answers: start the nodes that are left, also those without data";
             return Err(Refusal::new(ErrorCode::PeerUnreachable, cause));

@@ -114,7 +114,7 @@ impl Situation<'_> {
             return Err(impossible(cause).into());
         }
 
-        self.require_known_keys()?;
+        self.survey.require_known_keys()?;
 
         let planner = self.planner(inquiry)?;
         let reclaimed_region = planner.as_ref().and_then(RecoveryPlanner::reclaimed_region);

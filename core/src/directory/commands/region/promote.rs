@@ -122,7 +122,7 @@ impl Promotion<'_> {
         let is_other = |node: &NodeAnswer| region_of(directory, &node.name).is_some_and(|it| it != name);
         let mut others = survey.nodes.iter().filter(|it| is_other(it));
         if let Some(mismatch) = others.clone().find_map(NodeAnswer::key_mismatch) {
-            return Err(Refusal::new(ErrorCode::RegionAnswers, format!("{mismatch}, or stop that node")));
+            return Err(Refusal::new(ErrorCode::RegionAnswers, mismatch));
         }
         let Some(node) = others.find(|it| it.is_up) else { return Ok(()) };
 

@@ -243,7 +243,7 @@ fn report_rotation(fleet: &mut Fleet, rotated: &Node) -> Result<(), FleetError> 
              above all a standby region (docs/operating/regions.md)"
         );
     }
-    if rotated.replica.is_some() {
+    if rotated.replica.is_some() || rotated.operator {
         warn_of_absent_nodes(fleet);
     }
 
@@ -256,7 +256,7 @@ fn warn_of_absent_nodes(fleet: &mut Fleet) {
     let absent = Vec::from_iter(nodes.iter().filter(|it| it.status.is_none()).map(|it| it.name.as_str()));
     if !absent.is_empty() {
         println!(
-            "warning: no answer from {}. If the keys of all other nodes change before a node returns, {UPDATE_KEYS}",
+            "warning: no answer from {}. If a node finds no key that it knows when it returns, {UPDATE_KEYS}",
             printable(&absent.join(", "))
         );
     }
@@ -297,7 +297,16 @@ pub(crate) fn import(fleet: &mut Fleet) -> Result<(), Failure> {
 
 /// Prints the tenants and nodes as tables of a configuration file.
 pub(crate) fn show(fleet: &mut Fleet) -> Result<(), FleetError> {
+    // Nodes that have missed a rotation refuse this operator, and need these tables to accept it again.
+    let cached = fleet.config.read_directory();
+    if !fleet.directory().exists() && cached.directory().exists() {
+        eprintln!(
+            "warning: no node has supplied the directory, so this is the last copy that this folder has seen"
+        );
+        fleet.assume(cached);
+    }
     fleet.require_directory()?;
+
     let (directory, nodes) = (fleet.directory(), &fleet.config.nodes);
     let source = |is_held| if is_held { "" } else { "# From configuration files.\n" };
     let mut parts = vec![format!("# Version {} of the directory.\n", directory.version)];

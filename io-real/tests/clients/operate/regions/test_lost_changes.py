@@ -180,9 +180,15 @@ def test_a_lost_region_that_knows_no_current_key_is_not_removed_and_can_rejoin(t
         wait_until("all refuse the operator", lambda: site.ctl("status", code=1).count("cannot be asked") == 3)
         assert "region rejoin main" in site.ctl("--yes", "region", "remove", "main", code=1)
         assert "tigerctl config show" in site.ctl("region", "rejoin", "main", "--timeout", "1s", code=1)
+        assert "know different keys" in site.ctl("recover", "--accept-older", "--dry-run", code=1)
+        assert "know different keys" in site.ctl("--yes", "node", "remove", "a", code=1)
 
+        # The tables are available even while no node accepts the operator.
+        site.kill(WEST)
+        assert "know different keys" in site.ctl("recover", "--reclaim", "main", "--dry-run", code=1)
         for name in MAIN:
             update_keys(site, name)
+        site.resume(WEST)
         site.region("rejoin", "main", "--out", tmp_path / "lost.jsonl")
         assert users.is_blocked("eve", "ada")
 

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use tigerchat_core::chat::lost::LostKind;
+use tigerchat_core::directory::commands::NodeAnswer;
 use tigerchat_core::directory::{DirectoryLog, NodeState};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::fork::reconcile::{Evidence, Findings, OldFile, Unreadable, WitnessName};
@@ -17,7 +18,7 @@ use tigerchat_runtime::net::error::LinkError;
 use tigerchat_runtime::stdout::printable;
 
 use super::saved::Saved;
-use crate::ctl::fleet::{Fleet, FleetError, Seen};
+use crate::ctl::fleet::{Fleet, FleetError, Seen, survey_of};
 use crate::ctl::health::all_silent;
 
 fn has_code(error: &LinkError, code: ErrorCode) -> bool {
@@ -26,10 +27,15 @@ fn has_code(error: &LinkError, code: ErrorCode) -> bool {
 
 /// Refuses the removal of a running node that has witnesses, because no command could read them afterwards.
 pub(in crate::ctl) fn require_settled(fleet: &mut Fleet, node: &str) -> Result<(), FleetError> {
-    let is_up = fleet.survey().iter().any(|it| it.name == node && it.status.is_some());
+    let survey = survey_of(&fleet.survey());
     let is_active = fleet.directory().node_named(node).is_some_and(|it| it.state == NodeState::Active);
+    let mismatch = survey.nodes.iter().find(|it| it.name == node).and_then(NodeAnswer::key_mismatch);
+    if let Some(cause) = mismatch.filter(|_| is_active) {
+        return Err(FleetError::Refused(ErrorCode::LossUnsettled, cause));
+    }
+
     let remote = fleet.remotes.iter_mut().find(|it| it.name == node);
-    let Some(remote) = remote.filter(|_| is_up && is_active) else { return Ok(()) };
+    let Some(remote) = remote.filter(|_| survey.is_up(node) && is_active) else { return Ok(()) };
 
     let found: Witnesses = match remote.ask(&Request::Witnesses) {
         Ok(found) => found,

@@ -36,11 +36,13 @@ pub(super) fn accept(fleet: &mut Fleet, args: &Recover, yes: bool) -> Result<(),
 
 fn plan(fleet: &mut Fleet) -> Result<NewGroup, FleetError> {
     let answers = fleet.survey();
+    let survey = survey_of(&answers);
+    survey.require_known_keys()?;
+
     let directory = fleet.directory();
     let observed = reported(directory, &answers);
     let recovery = Recovery::plan_later_generation(directory, &observed, new_id(), unix_seconds())?;
 
-    let survey = survey_of(&answers);
     let nodes = Order::of(&recovery, directory).nodes;
     let down = nodes.iter().filter(|name| !survey.is_up(name)).cloned().collect();
     Ok(NewGroup { plan: recovery.plan, nodes, generation: recovery.generation, source: None, down })

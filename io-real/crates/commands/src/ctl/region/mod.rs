@@ -59,7 +59,7 @@ fn remove(fleet: &mut Fleet, name: &str) -> Result<(), FleetError> {
     region::rejoin::check_removal(fleet.directory(), &survey_of(&seen), name)?;
 
     // A mirror that was ahead of a recovery may be the only record of an erasure. Only a rejoin reads a lost region.
-    for node in seen.iter().filter(|it| it.status.is_some()) {
+    for node in seen.iter().filter(|it| it.status.is_some() || it.has_other_keys) {
         let directory = fleet.directory();
         let has_mirrors = directory.node_named(&node.name).is_some_and(|it| {
             directory.is_standby(it.id)
