@@ -34,10 +34,6 @@ pub fn stopped_nodes(
     version: u64,
 ) -> Result<Vec<String>, String> {
     let nodes = lost_nodes(directory, survey);
-    if let Some(mismatch) = nodes.iter().find_map(|it| it.key_mismatch()) {
-        return Err(mismatch);
-    }
-
     let may_write = |report: &NodeReport| report.version < version || !report.replicas.is_empty();
     if let Some(node) = nodes.iter().find(|it| it.report.as_ref().is_some_and(may_write)) {
         return Err(format!(
@@ -49,7 +45,10 @@ pub fn stopped_nodes(
 
     let up = Vec::from_iter(nodes.iter().filter(|it| it.report.is_some()).map(|it| it.name.clone()));
     if 2 * up.len() <= nodes.len() {
-        return Err(format!("{} of the {} nodes of {region} answer: start them", up.len(), nodes.len()));
+        // A minority with other keys is no obstacle: it has no quorum, and the rejoin may repeat its lost rotation.
+        let mismatch = nodes.iter().find_map(|it| it.key_mismatch());
+        let too_few = format!("{} of the {} nodes of {region} answer: start them", up.len(), nodes.len());
+        return Err(mismatch.unwrap_or(too_few));
     }
     Ok(up)
 }
