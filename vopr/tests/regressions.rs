@@ -406,3 +406,8 @@ fn the_operator_may_repeat_the_replaced_first_attempt_of_a_revocation() {
 fn an_older_store_waits_for_a_linked_device_whose_revocation_reached_no_room() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_067_006_291).unwrap()), None);
 }
+
+#[test]
+fn applications_wait_for_keys_that_an_edge_dates_ahead_of_a_full_table() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_067_019_727).unwrap()), None);
+}

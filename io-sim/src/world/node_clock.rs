@@ -179,13 +179,18 @@ impl World<'_> {
         }
     }
 
+    /// Whether the primary's key table is full enough to refuse keys with later dates.
+    pub(crate) fn has_many_keys(&self) -> bool {
+        let primary = self.primary().and_then(|place| self.replica(place));
+        primary.is_some_and(|it| 8 * it.machine().usage().keys >= 3 * it.config().limits.keys)
+    }
+
     /// Follows the manual if the primary reports that the shard's time is ahead or that the clocks disagree, and later keys
     /// may have used up their share of its table. No key can leave it before its date.
     pub(crate) fn correct_late_clocks(&mut self) {
         let Some(primary) = self.primary().and_then(|place| self.replica(place)) else { return };
         let is_reported = primary.time_ahead().is_some() || !primary.clocks_agree();
-        let is_full = 8 * primary.machine().usage().keys >= 3 * primary.config().limits.keys;
-        if !is_reported || !is_full || self.has_agents() {
+        if !is_reported || !self.has_many_keys() || self.has_agents() {
             return;
         }
 

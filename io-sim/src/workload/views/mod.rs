@@ -45,6 +45,7 @@ use crate::observe::history::sessions::SessionEvent;
 use crate::observe::tally::Tally;
 use crate::workload::notices::Notice;
 use crate::workload::users::Users;
+use crate::world::clock::wall;
 use crate::world::random::{Ppm, Random};
 use crate::world::{SHARD, World};
 
@@ -73,6 +74,10 @@ const SLOW_STEPS_MAX: u32 = 140;
 const POLL: Duration = Duration::from_millis(40);
 /// The interval at which a long stage notes what it waits for.
 const STALL: Duration = Duration::from_secs(5);
+/// How far ahead a key must be dated for a full table to refuse it.
+const KEY_LEAD: Duration = Duration::from_secs(2);
+/// The script ends after this many stalls with such a key. Each later write would wait as long again.
+const EARLY_KEY_STALLS_MAX: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -110,6 +115,7 @@ pub(crate) struct Views {
     /// The position in the [`SCRIPT`].
     stage: usize,
     stalls_at: Option<Instant>,
+    early_key_stalls: u32,
     steps_left: u32,
     steps_taken: u32,
     /// The mean time between two steps.
@@ -150,6 +156,7 @@ impl Views {
             focus: Focus::new(&mut Random::new(seed, "views", 1)),
             stage: 0,
             stalls_at: None,
+            early_key_stalls: 0,
             steps_left: FIRST_STEPS,
             steps_taken: 0,
             pace: drawn.faulty_for / FIRST_STEPS,
@@ -220,15 +227,30 @@ impl Views {
         self.stalls_at = Some(world.now.after(STALL));
         self.for_each_app(world, |app, turn| turn.note(format_args!("waits for {:?}", app.waits_for())));
 
+        self.early_key_stalls += u32::from(self.waits_for_early_key(world));
+
         if world.is_held_at_first_release() {
-            world.tally(Tally::Excused("views-without-upgrade"));
-            self.for_each_app(world, App::close);
-            self.stage = SCRIPT.len();
+            self.give_up(world, "views-without-upgrade");
+        } else if self.early_key_stalls == EARLY_KEY_STALLS_MAX {
+            self.give_up(world, "views-key-ahead");
         } else if SCRIPT[self.stage] == Stage::Audit {
             // The `service` checker counts a terminal's lost line as waiting, and would take an idle shard for a stuck one.
             let turn = &mut Turn { world, scene: &mut self.scene, name: BACKEND };
             self.apps[0].act(turn, |backend, turn| backend.create_room(turn, HALL));
         }
+    }
+
+    /// Whether a write waits for its key's date, which the application took from an edge whose clock is ahead.
+    fn waits_for_early_key(&self, world: &World<'_>) -> bool {
+        let accepted_until = wall(world.now.after(KEY_LEAD));
+        let mut items = self.apps.iter().flat_map(|app| app.device.store.items.values());
+        !world.has_agents() && world.has_many_keys() && items.any(|item| item.is_early(accepted_until))
+    }
+
+    fn give_up(&mut self, world: &mut World<'_>, exception: &'static str) {
+        world.tally(Tally::Excused(exception));
+        self.for_each_app(world, App::close);
+        self.stage = SCRIPT.len();
     }
 
     fn begin_next_stage(&mut self, world: &mut World<'_>) {

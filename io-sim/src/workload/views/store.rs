@@ -7,6 +7,7 @@ use tigerchat_client_sim::json::Hex;
 use tigerchat_client_sim::{
     ErrorCode, Failure, QueuedWrite, Receipt, Records, ServerError, Ticket, is_keyed,
 };
+use tigerchat_core::types::UnixNanos;
 
 use super::ROOMS;
 use super::failed::Refusals;
@@ -65,6 +66,13 @@ impl Item {
 
     pub(super) fn is_delayed(&self) -> bool {
         self.last_error.is_some_and(|code| code.entry().temporary)
+    }
+
+    /// Whether it is refused as `overloaded` with a key that is dated after this time.
+    pub(super) fn is_early(&self, time: UnixNanos) -> bool {
+        let unix_ms = |key: [u8; 16]| u128::from_be_bytes(key) >> 80;
+        let is_later = self.write.key.is_some_and(|key| unix_ms(key) * 1_000_000 > u128::from(time.0));
+        is_later && self.last_error == Some(ErrorCode::Overloaded)
     }
 
     /// Whether an erasure may move ahead of it.
