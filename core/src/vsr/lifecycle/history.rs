@@ -59,6 +59,10 @@ impl<M: Machine> Replica<M> {
         self.superblock.wanted().members.history
     }
 
+    pub(in crate::vsr) fn is_history_id_durable(&self) -> bool {
+        self.history_id() == self.superblock.durable().members.history
+    }
+
     pub(in crate::vsr) fn pass_history_id(&mut self) {
         let id = self.history_id().map_or(0, HistoryId::bits);
         let is_first_run = self.superblock.durable().lineage > 0 && self.incarnation() == 1;

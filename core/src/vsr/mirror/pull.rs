@@ -268,6 +268,9 @@ impl<M: Machine> Replica<M> {
         if header.op <= self.journal.head {
             self.fill(header, entry.clone(), true, effects);
         }
+
+        // The stream of an earlier process may arrive before the first answer to a probe.
+        self.learn_history_id(&frame.header);
     }
 
     /// Appends and executes what has arrived. Runs at the end of each turn.
@@ -287,6 +290,11 @@ impl<M: Machine> Replica<M> {
     }
 
     fn append_next(&mut self, effects: &mut Effects) -> bool {
+        // A restart executes the whole log. Without its id, it would derive the one from before a fork or a restore.
+        if !self.is_history_id_durable() {
+            return false;
+        }
+
         let op = self.journal.head + 1;
         let is_wanted =
             op <= self.commit_min().min(self.writes.durable_op()) + 2 * u64::from(self.config.pipeline);

@@ -25,6 +25,7 @@ mod log;
 mod maintenance;
 mod members;
 mod mirror_sources;
+mod mirror_streams;
 mod mirrors;
 mod peers;
 mod reads;
