@@ -240,3 +240,19 @@ fn a_scan_reads_no_block_of_the_run_that_is_still_in_memory() {
     assert_eq!(forest.rows.runs().count(), 1);
     assert_eq!(scan(&forest, &mut Disk::default(), b"a"), [(b"ab".to_vec(), b"value".to_vec())]);
 }
+
+#[test]
+fn a_descending_scan_passes_any_number_of_tombstones_in_memory() {
+    let mut forest = forest(4096);
+    forest.rows.put(b"a\0\0", FOR_EVER, b"value");
+    for number in 1..=4_400_u16 {
+        forest.rows.remove(&[&b"a"[..], &number.to_be_bytes()].concat());
+    }
+
+    let mut found = Vec::new();
+    Source::new(&mut Disk::default()).scan_back(&forest, b"a", &[0xff], &mut |key, _| {
+        found.push(key.to_vec());
+        true
+    });
+    assert_eq!(found, [[0, 0]]);
+}

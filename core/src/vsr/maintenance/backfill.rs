@@ -22,7 +22,7 @@ const FETCHES_MAX: usize = 8;
 
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Backfill {
-    is_in_step: bool,
+    pub(in crate::vsr) is_in_step: bool,
     paused_until: Instant,
     /// The blocks that have arrived for this step, with their payloads.
     own: Vec<(BlockRef, Vec<u8>)>,

@@ -22,8 +22,15 @@ pub(in crate::vsr) struct EvictionSweep {
     next_slot: u32,
 }
 
-#[cfg(test)]
 impl EvictionSweep {
+    /// Plans the next step, so that one pass over this many slots takes the time `pass`.
+    fn advance(&mut self, slots: u32, pass: Duration, now: Instant) {
+        let end = self.next_slot + STEP_SLOTS;
+        self.next_slot = if end < slots { end } else { 0 };
+        self.next_step = now.after(pass / slots.div_ceil(STEP_SLOTS).max(1));
+    }
+
+    #[cfg(test)]
     pub(in crate::vsr) fn has_begun(&self) -> bool {
         self.next_step > Instant::default()
     }
@@ -47,11 +54,26 @@ impl<M: Machine> Replica<M> {
         }
 
         let sweep = &mut self.checkpointing.eviction;
-        let end = sweep.next_slot + STEP_SLOTS;
-        let slots = self.machine.evict_idle(sweep.next_slot..end);
+        let slots = self.machine.evict_idle(sweep.next_slot..sweep.next_slot + STEP_SLOTS);
+        sweep.advance(slots, if is_eager { EAGER_PASS } else { PASS }, self.now.mono);
+    }
+}
 
-        let pass = if is_eager { EAGER_PASS } else { PASS };
-        sweep.next_slot = if end < slots { end } else { 0 };
-        sweep.next_step = self.now.mono.after(pass / slots.div_ceil(STEP_SLOTS).max(1));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pass_visits_every_slot_once_and_begins_again() {
+        for slots in [2 * STEP_SLOTS + 1, 3 * STEP_SLOTS] {
+            let mut sweep = EvictionSweep::default();
+            let next_slots = [(); 3].map(|()| {
+                sweep.advance(slots, PASS, sweep.next_step);
+                sweep.next_slot
+            });
+
+            assert_eq!(next_slots, [STEP_SLOTS, 2 * STEP_SLOTS, 0]);
+            assert_eq!(sweep.next_step, Instant(0).after(PASS));
+        }
     }
 }

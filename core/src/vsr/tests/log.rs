@@ -307,3 +307,15 @@ fn h36_nothing_is_acknowledged_while_the_state_is_lost_or_being_replaced() {
     };
     holds_unless(|| replica(1), acknowledges, &[lose_state, ask_for_state]);
 }
+
+#[test]
+fn a_truncated_entry_returns_its_buffer() {
+    let mut one = replica(1);
+    know_log(&mut one, 3);
+    let free = one.pool.free(ENTRY_HEADER);
+    cache(&mut one, 3);
+    assert_eq!(one.pool.free(ENTRY_HEADER), free - 1);
+
+    one.journal.install(&[one.header(2).unwrap()], 0);
+    assert_eq!(one.pool.free(ENTRY_HEADER), free);
+}

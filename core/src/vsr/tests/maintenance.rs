@@ -447,3 +447,23 @@ fn h30_nothing_is_scrubbed_without_a_state_or_a_certain_head() {
         assert_eq!(!effects_of(|effects| one.on_scrub_timer(effects)).is_empty(), reads, "{status:?}");
     }
 }
+
+#[test]
+fn only_a_serving_primary_with_its_whole_state_continues_a_backfill_step() {
+    let behind_its_last_step = || {
+        let mut one = serving();
+        one.checkpointing.backfill.is_in_step = true;
+        assert!(one.propose_own(0, &[]));
+        one
+    };
+    let continues = |one: &mut One| {
+        one.backfill_turn(&mut Effects::new());
+        one.checkpointing.backfill.is_in_step
+    };
+    let hand_over = |one: &mut One| one.hand_over(one.now, Some(IDS[1]), &mut Effects::new()).unwrap();
+    holds_unless(
+        behind_its_last_step,
+        continues,
+        &[leave_view, lose_state, One::suspend_checkpoints, hand_over],
+    );
+}

@@ -1,6 +1,9 @@
 //! What a member does for a mirror that follows it.
 
+use core::ops::Range;
+
 use super::*;
+use crate::vsr::checkpoint::block_io::{ASKED_MAX, SERVED_MAX};
 use crate::vsr::mirror::{Copies, OUTSIDE};
 use crate::wire::flags::ping::WANTS_PURGE;
 
@@ -37,5 +40,24 @@ fn a_mirror_that_has_the_latest_purge_can_ask_for_another() {
         let probe = frame!(stored.one, Ping, config = OUTSIDE, flags = flags);
         receive(&mut stored, &probe);
         assert_eq!(stored.one.checkpointing.purging.is_asked, is_asked);
+    }
+}
+
+#[test]
+fn a_mirror_gets_a_block_only_if_the_members_keep_their_reads_and_buffers() {
+    let can_spare = |stored: &mut Stored| stored.one.can_spare_block(&stored.blocks()[0]);
+    let read_same_block = |stored: &mut Stored| serve_blocks(stored, 0..1);
+    let read_other_blocks = |stored: &mut Stored| serve_blocks(stored, 1..1 + SERVED_MAX - ASKED_MAX);
+    let use_buffers = |stored: &mut Stored| {
+        leave_buffers(&mut stored.one, 4);
+        (192..=193).for_each(|op| cache(&mut stored.one, op));
+    };
+    holds_unless(|| Stored::at(193), can_spare, &[read_same_block, read_other_blocks, use_buffers]);
+}
+
+/// Begins to read these blocks of its checkpoint for a member.
+fn serve_blocks(stored: &mut Stored, positions: Range<usize>) {
+    for block in stored.blocks().drain(positions) {
+        stored.act(|one, effects| one.serve_block(block, IDS[0], effects));
     }
 }

@@ -325,6 +325,15 @@ fn member_status_shows_acknowledgements_of_the_current_process_and_view() {
 }
 
 #[test]
+fn a_member_that_has_never_reported_lacks_every_committed_op() {
+    let mut one = replica(0);
+    have_log(&mut one, 3);
+    one.commit_max = 3;
+    wait(&mut one, ms(60_000));
+    assert_eq!(one.member_progress(IDS[1], ms(1_000)), (false, 3));
+}
+
+#[test]
 fn h60_an_old_binary_exits_when_a_newer_releases_entry_commits_in_its_view() {
     let refusing = || {
         let mut one = replica(1);

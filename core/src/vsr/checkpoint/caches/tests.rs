@@ -90,3 +90,12 @@ fn maintenance_reaches_every_released_block_in_bounded_steps() {
         assert_eq!(cache.bytes(), left * frame_bytes(&SHAPE));
     }
 }
+
+#[test]
+fn an_eviction_passes_a_bounded_number_of_recent_blocks() {
+    let [mut cache, _] = sharing(100);
+    read(&mut cache, 101);
+
+    let evicted = (0..=100).filter(|address| cache.peek(&reference(*address, 0)).is_none());
+    assert!(evicted.eq([64]));
+}
