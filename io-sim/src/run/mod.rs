@@ -166,8 +166,8 @@ fn check_at_rest(world: &mut World<'_>, healed: Instant) {
     world.audit_authors();
 
     world.settle_model();
-    if !world.has_settled() {
-        // The checks take time, and the view may have changed meanwhile.
+    if !world.has_settled() || !world.has_delivered_all() {
+        // The checks take time. Meanwhile the view may have changed, or a terminal's last line may have been committed.
         let begun = world.now;
         settle(world, begun, grace);
     }
