@@ -411,3 +411,18 @@ fn an_older_store_waits_for_a_linked_device_whose_revocation_reached_no_room() {
 fn applications_wait_for_keys_that_an_edge_dates_ahead_of_a_full_table() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_067_019_727).unwrap()), None);
 }
+
+#[test]
+fn a_new_mirror_of_a_recovered_shard_catches_up_after_a_failed_flush() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_068_000_425).unwrap()), None);
+}
+
+#[test]
+fn a_run_waits_for_the_delivery_of_a_line_that_a_rate_limit_has_delayed() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_068_003_568).unwrap()), None);
+}
+
+#[test]
+fn a_client_starts_over_after_it_has_seen_the_first_of_two_promotions() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_068_012_380).unwrap()), None);
+}

@@ -79,7 +79,9 @@ impl Delivery {
                 has_forked && received.is_none_or(|all| all.iter().any(is_past_fork))
             }
             Discontinuity::Deleted => self.may_be_missing(run, user, room),
-            Discontinuity::Restored => run.forks.restores > 0 || self.may_be_missing(run, user, room),
+            Discontinuity::Restored => {
+                run.forks.restores > 0 || run.has_lost_fork() || self.may_be_missing(run, user, room)
+            }
             _ => false,
         };
 

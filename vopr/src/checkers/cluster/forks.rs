@@ -75,6 +75,12 @@ impl Run {
         later.iter().any(|fork| owners[at..].contains(&fork.shard) && origin.op > fork.op)
     }
 
+    /// Whether a recovery of the directory has lost a fork. To a client that has seen its id, the cluster is another one.
+    pub(super) fn has_lost_fork(&self) -> bool {
+        let kept = self.directory.lineage();
+        self.forks.all.iter().any(|fork| !kept.forks().contains(fork))
+    }
+
     /// Whether an entry follows a fork that its shard's source had before the split. The new shard continues those ops.
     pub(super) fn is_past_inherited_fork(&self, origin: Origin) -> bool {
         self.directory.ancestry(origin.shard).iter().any(|split| {
