@@ -58,6 +58,8 @@ pub(crate) struct Ledger {
     /// The number of drafts when the bridge's database was put back, or zero.
     pub(crate) drafts_before_rebuild: usize,
     pub(crate) copy_put_back_at: u64,
+    /// By room, the last entry that the backend had read by then.
+    pub(crate) heads_at_put_back: [u64; 3],
     pub(crate) revision_of_copy: Option<u64>,
     /// The homeserver's list has not shown that database as older.
     pub(crate) has_copy_of_last_revision: bool,
@@ -87,6 +89,7 @@ impl Ledger {
             reports: Vec::new(),
             drafts_before_rebuild: 0,
             copy_put_back_at: 0,
+            heads_at_put_back: [0; 3],
             revision_of_copy: None,
             has_copy_of_last_revision: false,
             writes: Writes::default(),

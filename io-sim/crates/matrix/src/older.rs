@@ -109,6 +109,8 @@ impl Scenario {
             Snapshot::Bridge(rows) => {
                 self.ledger.drafts_before_rebuild = self.ledger.drafts.len();
                 self.ledger.copy_put_back_at = self.ledger.now;
+                self.ledger.heads_at_put_back =
+                    self.backend.logs.each_ref().map(|log| log.last_key_value().map_or(0, |(seq, _)| *seq));
                 self.ledger.writes.on_older_database();
 
                 self.ledger.revision_of_copy = revision_in(&rows);

@@ -191,27 +191,41 @@ impl End<'_> {
             && self.gap(at).is_some()
     }
 
+    /// Of a message that has crossed twice, the entry that the bridge has kept stands for the event.
+    pub(super) fn put_leftovers_last(&mut self) {
+        for at in 0..self.copies.len() {
+            let [(room, first, _), _] = self.copies[at].entries[..] else { continue };
+            if self.erased_late_entry(at).is_some() && self.is_erased_by_bridge(room, first) {
+                self.copies[at].entries.reverse();
+            }
+        }
+    }
+
+    fn is_erased_by_bridge(&self, room: usize, entry: &Value) -> bool {
+        let mut log = self.run.backend.logs[room].values();
+        log.any(|it| it["author"] == "matrix" && it["body"]["erased"] == entry["seq"])
+    }
+
     /// Whether a command from before an older database was committed only after that, and one of the two entries is erased.
     /// The command of the rebuilt bridge may have overtaken it.
     pub(super) fn erased_late_entry(&self, at: usize) -> Option<&'static str> {
         let ledger = &self.run.ledger;
         let entries = &self.copies[at].entries;
-        let [(room, first, _), _] = entries[..] else { return None };
-        let committed_at = (number(&first["time"]) / 1_000_000).saturating_sub(EPOCH_MS);
+        let [(room, one, _), (_, other, _)] = entries[..] else { return None };
+        let first = std::cmp::min_by_key(one, other, |it| number(&it["seq"]));
+        let prepared_at = (number(&first["time"]) / 1_000_000).saturating_sub(EPOCH_MS);
+        // After a change of primary, an entry is committed long after its time.
+        let was_uncommitted =
+            prepared_at >= ledger.copy_put_back_at || number(&first["seq"]) > ledger.heads_at_put_back[room];
 
-        let is_erased_by_bridge = |entry: &Value| {
-            let mut log = self.run.backend.logs[room].values();
-            log.any(|it| it["author"] == "matrix" && it["body"]["erased"] == entry["seq"])
-        };
-        let erased_by_bridge = entries.iter().filter(|it| is_erased_by_bridge(it.1)).count();
+        let erased_by_bridge = entries.iter().filter(|it| self.is_erased_by_bridge(room, it.1)).count();
         let is_one_erased = match erased_by_bridge {
             0 => entries.iter().any(|it| it.2.is_some_and(|now| now["erased"] == true)),
             count => count == 1,
         };
 
-        let is_late = ledger.drafts[at].is_from_matrix
-            && at < ledger.drafts_before_rebuild
-            && committed_at >= ledger.copy_put_back_at;
+        let is_late =
+            ledger.drafts[at].is_from_matrix && at < ledger.drafts_before_rebuild && was_uncommitted;
         (is_late && is_one_erased).then_some("matrix-late-entry-erased")
     }
 

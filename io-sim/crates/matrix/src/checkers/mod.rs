@@ -72,7 +72,8 @@ pub(crate) fn draft_of_event(event: &Event) -> Option<usize> {
 /// Where a draft has appeared.
 #[derive(Debug, Default)]
 struct Copies<'a> {
-    /// As they were first read, and as they are now. The second has no body if it is erased.
+    /// As they were first read, and as they are now. The second has no body if it is erased. The first entry is the one that
+    /// stands for the draft.
     entries: Vec<(usize, &'a Value, Option<&'a Value>)>,
     events: Vec<&'a Event>,
 }
@@ -124,7 +125,9 @@ pub(crate) fn finish(run: &mut Scenario) -> Verdict {
     for event in &run.homeserver.rooms.events {
         draft_of_event(event).inspect(|it| copies[*it].events.push(event));
     }
-    let end = End { run, copies };
+    let mut end = End { run, copies };
+    end.put_leftovers_last();
+
     let refused = run.ledger.reports.iter().filter(|it| matches!(it, Report::Refused(..))).count() as u64;
     let (stayed, after_removals) = (loops::check(&end)?, privacy::check(&end)?);
     rights::check(&end)?;
