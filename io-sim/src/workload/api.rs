@@ -430,11 +430,15 @@ impl World<'_> {
         }
     }
 
-    /// Tells the model and the applications which ops may be of release 3.
+    /// Tells the model and the applications which ops may be of release 3, or of an earlier one.
     pub(crate) fn report_release(&mut self, place: Place) {
         let is_used =
             (self.users.api.is_some() || self.users.views.is_some()) && self.shard_at(place) >= SHARD;
-        if is_used && let Some(view) = self.view_of(place).filter(|view| view.release == STRICT_RELEASE) {
+        let Some(view) = is_used.then(|| self.view_of(place)).flatten() else { return };
+
+        if view.release < STRICT_RELEASE {
+            self.users.views.iter_mut().for_each(|views| views.note_release_2(view.op));
+        } else if view.release == STRICT_RELEASE {
             let shard = self.shard_at(place).0.into();
             let workloads = self.users.api.iter_mut().flat_map(|api| &mut api.workloads);
             workloads.for_each(|workload| workload.note_release_3(shard, view.op, view.commit));

@@ -16,7 +16,7 @@ use super::interface::BlockChange;
 use super::rooms::Firsts;
 use super::timeline::TimelineScreen;
 use super::truth::Truth;
-use super::turn::{Difference, RESUME, Turn, VIEWS, ready};
+use super::turn::{Difference, RESUME, Scene, Turn, VIEWS, ready};
 use super::{BACKEND, TENANT};
 use crate::observe::history::sessions::SessionEvent;
 use crate::observe::tally::{Feature, Tally};
@@ -316,7 +316,8 @@ impl Audit {
         let Some(truth) = self.reading.as_mut().and_then(ready) else { return };
         self.reading = None;
         self.read_at = Some(turn.now().after(READ_INTERVAL));
-        let truth = truth.map(|it| Truth { release_3_through: turn.scene.release_3_through, ..it });
+        let Scene { release_3_through, release_2_through, .. } = *turn.scene;
+        let truth = truth.map(|it| Truth { release_3_through, release_2_through, ..it });
         self.truth = truth.inspect_err(|error| self.obstacle = error.to_string()).ok();
 
         for (name, room) in self.truth.iter().flat_map(|truth| &truth.rooms) {

@@ -179,6 +179,11 @@ impl Views {
         self.scene.release_3_through = self.scene.release_3_through.max(op);
     }
 
+    /// Notes that a shard still ran an earlier release than that when its log had this op.
+    pub(crate) fn note_release_2(&mut self, op: u64) {
+        self.scene.release_2_through = self.scene.release_2_through.max(op);
+    }
+
     fn wake(&mut self, world: &mut World<'_>, user: usize) {
         let app = self.apps.iter_mut().find(|app| app.device.user == user).expect("it was added");
         app.run(&mut Turn { world, scene: &mut self.scene, name: app.name });

@@ -460,10 +460,13 @@ fn is_early_mention(answered: &Value, truth: &Truth) -> bool {
     answered["mentioned"] == true && (1..=truth.release_3_through).contains(&number(&answered["op"]))
 }
 
-/// How many of the unread replies that only the timeline has may be of release 3, which pages count as read.
+/// How many of the unread replies that only the timeline has may be of release 3, or in a thread from before it. Pages
+/// count those as read.
 fn early_replies_counted(message: &Message, answered: &Value, room: &Room, truth: &Truth) -> u64 {
     let replies = room.messages.iter().filter(|it| it["parent"] == answered["seq"]);
-    let early = replies.filter(|it| (1..=truth.release_3_through).contains(&number(&it["op"])));
+    let is_old_thread = replies.clone().any(|it| (1..=truth.release_2_through).contains(&number(&it["op"])));
+    let early =
+        replies.filter(|it| is_old_thread || (1..=truth.release_3_through).contains(&number(&it["op"])));
     let excess = message.unread_replies.saturating_sub(number(&answered["unread_replies"]));
     excess.min(early.count() as u64)
 }

@@ -22,6 +22,8 @@ pub(super) struct Truth {
     pub(super) blocked: BTreeSet<String>,
     /// Messages up to this op may be from before release 4.
     pub(super) release_3_through: u64,
+    /// Messages up to this op may be from before release 3.
+    pub(super) release_2_through: u64,
 }
 
 #[derive(Default)]

@@ -33,6 +33,8 @@ pub(super) struct Scene {
     pub(super) altered: BTreeSet<u64>,
     /// No shard has executed a later op under release 3.
     pub(super) release_3_through: u64,
+    /// The same for the releases before that.
+    pub(super) release_2_through: u64,
     /// The room of most steps.
     favorite: &'static str,
     last_number: u32,
@@ -49,6 +51,7 @@ impl Scene {
             retried: BTreeSet::new(),
             altered: BTreeSet::new(),
             release_3_through: 0,
+            release_2_through: 0,
             last_number: 0,
         }
     }
