@@ -426,3 +426,18 @@ fn a_run_waits_for_the_delivery_of_a_line_that_a_rate_limit_has_delayed() {
 fn a_client_starts_over_after_it_has_seen_the_first_of_two_promotions() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_068_012_380).unwrap()), None);
 }
+
+#[test]
+fn the_bridge_erases_an_entry_that_a_new_primary_commits_after_its_database_was_lost() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_068_016_495).unwrap()), None);
+}
+
+#[test]
+fn a_timeline_counts_live_replies_in_a_thread_from_before_release_3() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_068_016_896).unwrap()), None);
+}
+
+#[test]
+fn a_shard_is_recovered_from_a_replica_whose_node_has_missed_its_removal() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_068_018_390).unwrap()), None);
+}

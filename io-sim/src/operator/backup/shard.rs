@@ -75,6 +75,16 @@ fn state_of(file: &Stopped) -> Digest {
 impl World<'_> {
     /// Reads a data file as `tigerchat backup` does. `None` if that command would refuse the file.
     pub(crate) fn back_up_replica(&self, place: Place) -> Option<ShardBackup> {
+        self.read_data_file(place, Stopped::executed)
+    }
+
+    /// Reads a data file with its whole log, as `tigerctl recover` does for a source that it must upload.
+    pub(crate) fn fetch_survivor(&self, place: Place) -> Option<ShardBackup> {
+        let backup = self.read_data_file(place, |_| u64::MAX)?;
+        Some(ShardBackup { state: None, ..backup })
+    }
+
+    fn read_data_file(&self, place: Place, last_op: fn(&Stopped) -> u64) -> Option<ShardBackup> {
         let disk = self.processes[place].disk.as_ref()?;
         let sealing = self.current_keys(place);
         let mut read = |offset, into: &mut [u8]| disk.read_now(offset, into).is_ok();
@@ -88,7 +98,7 @@ impl World<'_> {
         }
 
         let mut log = Vec::new();
-        for (header, ..) in file.log().filter(|(header, ..)| header.op.get() <= file.executed()) {
+        for (header, ..) in file.log().filter(|(header, ..)| header.op.get() <= last_op(&file)) {
             log.push(file.entry(&header, sealing.as_deref(), &mut read)?);
         }
 

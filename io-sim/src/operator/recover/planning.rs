@@ -2,7 +2,7 @@
 
 use tigerchat_core::directory::Refusal;
 use tigerchat_core::directory::commands::recover::{
-    LossWatch, Objection, PlanError, RecoveryPlan, Situation,
+    Location, LossWatch, Objection, PlanError, RecoveryPlan, Situation,
 };
 use tigerchat_core::types::{ReplicaId, ShardId};
 
@@ -50,7 +50,8 @@ fn losses_of(plan: &RecoveryPlan, flags: &Flags, inquiry: &mut WorldInquiry<'_, 
         if group.plan.restarts_empty() || is_inherited(group) {
             conclusions.push(Conclusion::NoCopy { shard, copies });
         } else {
-            let source = group.plan.source.map_or(Holder::Backup, Holder::Replica);
+            let file = group.source.as_ref().filter(|it| it.location != Location::Backup);
+            let source = file.map_or(Holder::Backup, |it| Holder::Replica(it.survivor.replica));
             conclusions.push(Conclusion::Continues { shard, source, copies });
         }
     }

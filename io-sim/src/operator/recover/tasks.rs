@@ -1,6 +1,6 @@
 //! The tasks of a recovery that the operator has confirmed.
 
-use tigerchat_core::directory::commands::recover::{NewGroup, RecoveryPlan, RecoveryTask};
+use tigerchat_core::directory::commands::recover::{Location, NewGroup, RecoveryPlan, RecoveryTask};
 use tigerchat_core::directory::{Directory, Recovery, Request};
 use tigerchat_core::shard::lineage::ForkPlan;
 
@@ -8,6 +8,7 @@ use super::Rescue;
 use crate::observe::conclusions::Conclusion;
 use crate::observe::mirrors::MirrorEvent;
 use crate::observe::record::Record;
+use crate::operator::backup::shard::ShardBackup;
 use crate::world::World;
 use crate::world::network::Place;
 
@@ -30,7 +31,10 @@ impl World<'_> {
             let recovery = recovery_of(group, plan.log.directory());
             match task {
                 RecoveryTask::Upload => {
-                    self.cluster.operations.uploads.insert((shard, first), rescue.backup[&shard].clone());
+                    let Some(backup) = self.source_to_upload(rescue, group) else {
+                        return Some(Err(format!("the source of shard {} cannot be copied", shard.0)));
+                    };
+                    self.cluster.operations.uploads.insert((shard, first), backup);
                 }
                 RecoveryTask::OrderDirectory => self.order_directory(&recovery, plan.log.clone()),
                 RecoveryTask::OrderShard => {
@@ -52,6 +56,20 @@ impl World<'_> {
             }
         }
         Some(Ok(()))
+    }
+
+    /// The backup, or the file of a replica whose node has missed its removal. `None` if that file is damaged or has changed.
+    fn source_to_upload(&self, rescue: &Rescue, group: &NewGroup) -> Option<ShardBackup> {
+        let source = group.source.as_ref().expect("an upload has a source");
+        if source.location == Location::Backup {
+            return Some(rescue.backup[&group.shard()].clone());
+        }
+
+        let files = self.shard_files_on(&rescue.nodes, source.of);
+        let file = files.into_iter().find(|it| self.id_at(*it) == source.survivor.replica)?;
+        let backup = self.fetch_survivor(file)?;
+        let copy = backup.survivor();
+        (copy.view == source.survivor.view && copy.head == source.survivor.head).then_some(backup)
     }
 
     fn record_confirmation(&mut self, rescue: &Rescue, plan: &RecoveryPlan) {
