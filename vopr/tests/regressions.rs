@@ -441,3 +441,8 @@ fn a_timeline_counts_live_replies_in_a_thread_from_before_release_3() {
 fn a_shard_is_recovered_from_a_replica_whose_node_has_missed_its_removal() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_068_018_390).unwrap()), None);
 }
+
+#[test]
+fn an_older_store_replaces_its_key_packages_although_a_later_upload_is_in_flight() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_068_024_560).unwrap()), None);
+}

@@ -31,6 +31,8 @@ const PACKAGES_LOW: u64 = 24;
 const UPLOAD: usize = 8;
 /// Anyone can claim packages without using them, and each leaves a private key.
 const PRIVATE_MAX: usize = 1_000;
+/// The versions that an older store skips. The store that it has replaced may still have uploads in flight.
+const SKIPPED_VERSIONS: u64 = 64;
 /// No upload can follow one with this version.
 const LAST_VERSION: u32 = u32::MAX;
 
@@ -328,9 +330,11 @@ impl Account {
 
     /// The version is also above that of an upload that may still be in flight.
     fn upload(&mut self, cx: &mut Context<impl Crypto>, listed_version: u64, mut params: Value) {
+        let is_older_store = listed_version > self.stored.version;
+        let last_used = if is_older_store { listed_version + SKIPPED_VERSIONS } else { self.stored.version };
+
         self.stored.uploaded_at = cx.now;
-        self.stored.version =
-            if listed_version == 0 { 1 } else { listed_version.max(self.stored.version) + 1 };
+        self.stored.version = if listed_version == 0 { 1 } else { last_used + 1 };
         (params["device"], params["version"]) = (json!(cx.keys.device), json!(self.stored.version));
         cx.calls.write(Lane::Account, "device_set", params);
     }
