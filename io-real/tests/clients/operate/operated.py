@@ -64,11 +64,16 @@ class Site(contextlib.ExitStack):
         self.ctl("wait", "--timeout", f"{PATIENCE}s")
         return self
 
+    def create_nodes(self, names):
+        first = free_ports(4 * len(names), offset=4100)
+        ports = {name: first + 4 * at for at, name in enumerate(names)}
+        tigerchat("init", self.folder, "--add", *(f"--node={name}=127.0.0.1:{port}" for name, port in ports.items()))
+        added = {name: Member(self.folder, name, port, self.settings) for name, port in ports.items()}
+        self.nodes = {**self.nodes, **added}
+
     def add_node(self, name):
         """Creates and starts a node. The others are not reloaded, so they can only learn of it from the directory."""
-        port = free_ports(4, offset=4100)
-        tigerchat("init", self.folder, "--add", f"--node={name}=127.0.0.1:{port}")
-        self.nodes = {**self.nodes, name: Member(self.folder, name, port, self.settings)}
+        self.create_nodes([name])
         self.spawn(name)
         self.ctl("node", "add", name, "--timeout", f"{PATIENCE}s")
 

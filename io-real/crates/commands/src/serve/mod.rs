@@ -19,8 +19,8 @@ use tigerchat_gateway::Listeners;
 use tigerchat_node::admin::{self, Report, SharedReport};
 use tigerchat_node::config::{Config, Overrides};
 use tigerchat_node::control::Control;
-use tigerchat_node::control::client::learn_restore;
 use tigerchat_node::control::configuration::check_tenants;
+use tigerchat_node::control::restored::learn_restore;
 use tigerchat_node::data_file::superblock_of;
 use tigerchat_node::logging;
 use tigerchat_node::metrics::Host;
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
     require_node(&config)?;
     let log = agent::find_directory(&mut config, &overrides)?;
     let unlisted = config.unlisted_credentials(&overrides)?;
-    learn_restore(&mut config, unlisted.as_ref());
+    learn_restore(&mut config, unlisted.as_ref(), reload::BRIEF_WAIT);
 
     let loaded = Loaded::new(config.clone(), &overrides, &Keyring::default()).map_err(exit::BadFile)?;
     let credentials = loaded.credentials.clone();

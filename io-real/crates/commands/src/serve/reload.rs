@@ -16,9 +16,9 @@ use tigerchat_node::config::tenant_names::TenantNames;
 use tigerchat_node::config::tenants::Tenant;
 use tigerchat_node::config::{Config, Overrides};
 use tigerchat_node::control::Control;
-use tigerchat_node::control::client::learn_restore;
 use tigerchat_node::control::configuration::{InForce, check_tenants, tenant_records};
 use tigerchat_node::control::on_loop::Filter;
+use tigerchat_node::control::restored::learn_restore;
 use tigerchat_node::edge_options::EdgeOptions;
 use tigerchat_node::logging;
 use tigerchat_runtime::channel::{self, Receiver, RecvTimeoutError};
@@ -34,8 +34,12 @@ use super::hazards;
 
 /// The pause before nodes that have not answered are asked for their tenants again. It doubles between these.
 const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
-/// The longest such pause while the edge does not know whether it must hold its webhooks.
+/// The longest such pause while the node does not know whether its cluster was restored.
 const ASK_IF_RESTORED: Duration = Duration::from_secs(1);
+/// How long a start or a reload waits for that answer.
+pub(super) const BRIEF_WAIT: Duration = Duration::from_secs(1);
+/// How long a later attempt waits. Only nodes in another region may know.
+const FULL_WAIT: Duration = Duration::from_secs(3);
 
 /// A configuration with the files that SIGHUP reads again.
 #[derive(Debug)]
@@ -183,7 +187,7 @@ impl Live {
         let directory = self.directory();
         config.adopt(&directory);
         config.is_restored = config.is_restored.or(self.config.is_restored);
-        learn_restore(&mut config, self.credentials.as_ref());
+        learn_restore(&mut config, self.credentials.as_ref(), BRIEF_WAIT);
 
         let loaded = Loaded::new(config, &self.overrides, &self.keyring)?;
         let pending = self.started.check_reload(&loaded.config)?;
@@ -280,7 +284,7 @@ impl Live {
         disputes.retain(|(id, _)| !config.disputed.contains(id));
         config.disputed.extend(disputes.iter().map(|(id, _)| *id));
         config.adopt(&directory);
-        learn_restore(&mut config, self.credentials.as_ref());
+        learn_restore(&mut config, self.credentials.as_ref(), FULL_WAIT);
 
         let problem = self.apply_adopted(config).err().map(|error| {
             format!("it cannot apply the cluster's tenants ({error}): correct that, and send SIGHUP")

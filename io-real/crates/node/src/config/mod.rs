@@ -91,7 +91,7 @@ pub struct Config {
     pub withdrawn: Vec<[u8; 32]>,
     /// The tenants of the file that other nodes contradict. [`Self::adopt`] leaves them out.
     pub disputed: Vec<TenantId>,
-    /// Whether a restore has made this cluster. `None` if this node has no marker, and no other node has answered.
+    /// Whether a restore has made this cluster. `None` if this node has no marker, and has not learned it from other nodes.
     pub is_restored: Option<bool>,
     listed: Arc<Listed>,
     regions: Option<Regions>,
@@ -152,7 +152,7 @@ impl Config {
             let cause = "expected at least one node with the role \"replica\": `tigerctl config show` prints their tables";
             return Err(config.nodes[0].origin.error(ErrorCode::ConfigConflict, cause));
         }
-        config.is_restored = marker::path(&config.state_folder(), cluster).exists().then_some(true);
+        config.is_restored = marker::read(&config.state_folder(), cluster);
         config.read_assigned()?;
         config.founders()?;
         config.check_edge()?;

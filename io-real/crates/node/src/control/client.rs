@@ -16,11 +16,9 @@ use tigerchat_runtime::net::error::LinkError;
 use tigerchat_runtime::net::tls::Credentials;
 use tigerchat_runtime::{channel, thread};
 
-use super::configuration::RESTORED;
 use super::locked;
 use super::protocol::{Reply, Request, UploadStep};
 use crate::audit::statement::{Action, SignedStatement};
-use crate::backup::marker;
 use crate::config::Config;
 use crate::config::nodes::Node;
 use crate::config::replica_ids::ReplicaIds;
@@ -33,7 +31,7 @@ const ACT: Duration = Duration::from_secs(20);
 /// How long to wait for a first node's replica ids, and then for those of the others.
 const FIRST_IDS: Duration = Duration::from_secs(1);
 const OTHER_IDS: Duration = Duration::from_millis(50);
-/// The wait for the others after a node has said that it knows no directory, or of no restore. It may be a new node.
+/// The wait for the others after a node has said that it knows no directory. It may be a new node.
 const AFTER_NO_LOG: Duration = Duration::from_millis(500);
 /// The most bytes that are accepted as a directory's log, or as the nodes' reports.
 const FETCH_MAX: usize = 256 << 20;
@@ -195,7 +193,7 @@ pub fn each<T: Send>(remotes: &mut [Remote], call: impl Fn(&mut Remote) -> T + S
 }
 
 /// Calls the other nodes that have replicas, without waiting for them.
-fn ask_others<T: Send + 'static>(
+pub(super) fn ask_others<T: Send + 'static>(
     config: &Config,
     credentials: &Arc<Credentials>,
     call: fn(&mut Remote) -> Option<T>,
@@ -269,31 +267,6 @@ pub fn adopt_directory(config: &mut Config, credentials: &mut Arc<Credentials>, 
     let is_new = config.node.address.is_none() && is_outdated(config.read_directory());
     if is_new && let Err(error) = config.write_directory(log.bytes()) {
         tracing::debug!("cannot store the directory: {error}");
-    }
-}
-
-/// Asks whether the cluster was restored, if this node's webhooks depend on that. No restore runs on an edge-only node, or on
-/// a node that is added later.
-pub fn learn_restore(config: &mut Config, credentials: Option<&Arc<Credentials>>) {
-    if !config.must_ask_if_restored() {
-        return;
-    }
-    let Some(credentials) = credentials.filter(|_| !config.targets().is_empty()) else {
-        config.is_restored = Some(false);
-        return;
-    };
-
-    let answers = ask_others(config, credentials, |remote| remote.ask_value(&Request::Configuration).ok());
-    let mut end = Instant::now() + FIRST_IDS;
-    while let Ok(answer) = answers.recv_timeout(end.saturating_duration_since(Instant::now())) {
-        end = end.min(Instant::now() + AFTER_NO_LOG);
-        config.is_restored = Some(answer[RESTORED] == true);
-        if config.is_restored == Some(true) {
-            if let Err(error) = marker::write(&config.state_folder(), config.cluster) {
-                tracing::debug!("the next start asks again whether the cluster was restored: {error}");
-            }
-            return;
-        }
     }
 }
 

@@ -16,13 +16,11 @@ use tigerchat_runtime::net::tls::Credentials;
 
 use super::client::{Remote, each};
 use super::protocol::{Refusal, Request};
+use super::restored::RESTORED;
 use super::{Control, locked};
 use crate::audit::statement::SignedStatement;
 use crate::config::tenant_names::TenantNames;
 use crate::config::{Config, ConfigError, Overrides};
-
-/// The field that a node adds to its [`InForce`], with whether it knows that a restore has made the cluster.
-pub(super) const RESTORED: &str = "restored";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct InForce {
@@ -109,7 +107,7 @@ impl Control {
 
     pub(super) fn describe_in_force(&self) -> Result<Value, Refusal> {
         let mut in_force = json!(*locked(&self.in_force));
-        in_force[RESTORED] = (self.current().config.is_restored == Some(true)).into();
+        in_force[RESTORED] = self.current().config.known_restore().into();
 
         // The caller may connect next, so the loop must have turned since.
         self.on_loop(|_| in_force)

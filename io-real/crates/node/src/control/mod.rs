@@ -10,6 +10,7 @@
 //! | `directory`, `changes` | reading the directory and the coordinator's view, and the actions that change it |
 //! | `configuration`, `roster` | what is in force and the node's own key, and the actions on edges, operators and keys |
 //! | `recover` | assessing survivors, and ordering a recovery |
+//! | `restored` | asking the other nodes whether a restore has made the cluster |
 //! | `frames`, `permits` | the action of a frame, and the actions whose frames may pass |
 //! | `on_loop`, `drain` | the work on the event loop, and whether a drain is safe |
 //! | `store` | listing the store of attachments, and changing it |
@@ -36,6 +37,7 @@ pub mod permits;
 pub mod protocol;
 pub mod recorder;
 mod recover;
+pub mod restored;
 mod roster;
 mod service;
 mod store;

@@ -47,7 +47,8 @@ def assert_held_until_chosen(copy, name, receiver):
         assert "publish" in chat.call("publish", room="after", body="two")
     assert not receiver.first_deliveries("after")
 
-    edit(copy, name, lambda text: re.sub(r"(?m)^webhooks = .*\n", "", text))
+    for other in copy.nodes:
+        edit(copy, other, lambda text: re.sub(r"(?m)^webhooks = .*\n", "", text))
     copy.edit_all(lambda text: text.replace("[edge]\n", '[edge]\nwebhooks = "send"\n'))
     assert receiver.wait_for("after", 1)[0]["event"]["body"] == "two"
 
@@ -99,3 +100,39 @@ def test_an_edge_only_node_learns_of_a_restored_file(tmp_path, receiver, order):
             assert "webhook_lag_seconds" not in copy[name].admin("/metrics")
         copy["e"].wait()
         assert_held_until_chosen(copy, "e", receiver)
+
+
+def start_unlisted_nodes(site, names, receiver):
+    """The nodes trust each other, and the cluster does not trust them yet."""
+    site.create_nodes(names)
+    for name in names:
+        receiver.register(site[name])
+        site.spawn(name)
+        wait_until("the node has started", lambda it=site[name]: "started" in it.log.read_text())
+
+
+def markers(node):
+    return [path.name for kind in ("restored", "original") for path in node.folder.glob(f"data/{kind}-*")]
+
+
+def test_nodes_that_are_added_together_learn_of_a_restore(tmp_path, receiver):
+    back_up(tmp_path, receiver, shards=1)
+    with init_copy(tmp_path) as copy:
+        start_unlisted_nodes(copy.start(), "bc", receiver)
+        for name in "bc":
+            copy.ctl("node", "add", name)
+
+        wait_until("both have the marker", lambda: markers(copy["b"]) and markers(copy["c"]))
+        assert markers(copy["b"]) == markers(copy["c"]) == [f"restored-{copy.id}"]
+        wait_until("both hold", lambda: all(f"node {name} holds its" in str(copy.status()) for name in "bc"))
+        assert_held_until_chosen(copy, "c", receiver)
+
+
+def test_nodes_that_are_added_to_an_original_cluster_send(tmp_path, receiver):
+    with Site(tmp_path / "site", "a", flags=["--shards", 1]) as site:
+        start_unlisted_nodes(site.start(), "bc", receiver)
+        for name in "bc":
+            site.ctl("node", "add", name)
+
+        wait_until("the webhook has a sender", lambda: any(site[name].metric("webhook_is_sender") for name in "bc"))
+        wait_until("both have the marker", lambda: markers(site["b"]) == markers(site["c"]) == [f"original-{site.id}"])
