@@ -28,6 +28,11 @@ enum Refused {
     NoReplica(String),
     #[error("node {0} is running with its data: stop it first, if you do want to discard that")]
     Running(String),
+    #[error(
+        "node {0} is running, and has other keys than this configuration: correct them, or stop the node if you do want \
+         to discard its data"
+    )]
+    OtherKeys(String),
     #[error("replica {1} of node {0} is not a member of the shard: see `tigerctl status`")]
     NoMember(String, u16),
     #[error("no replica ids are left")]
@@ -101,6 +106,10 @@ fn plan(
         if node(lost).replica().is_some_and(|replica| replica.in_service) {
             return Err(Refused::Running(lost.into()));
         }
+        if node(lost).has_other_keys {
+            return Err(Refused::OtherKeys(lost.into()));
+        }
+
         let fresh = shard.highest.checked_add(1).ok_or(Refused::NoIds)?.max(unused);
         return Ok((Some(old), if lost == name { fresh } else { configured }));
     }

@@ -2,6 +2,7 @@
 
 import os
 import pty
+import re
 import shutil
 import subprocess
 
@@ -9,8 +10,8 @@ import pytest
 from two_regions import MAIN, Regions
 
 from accidents import Fragile
-from configured import config, refused
-from operated import tigerchat
+from configured import config, edit, refused
+from operated import Site, make_key, tigerchat
 from servers import BINARY, PATIENCE, wait_until
 
 
@@ -138,3 +139,17 @@ def test_an_unreadable_mirror_that_has_missed_a_promotion_is_set_aside(tmp_path)
         site.resume("z")
         site.reports(f"{mirror.name}.abandoned")
         assert mirror.with_name(f"{mirror.name}.abandoned").read_text() == "unreadable"
+
+
+def test_a_running_node_that_refuses_the_operator_is_not_replaced(tmp_path):
+    with Site(tmp_path / "site") as site:
+        site.start()
+        other = make_key(tmp_path / "other.key")
+        operator_key = re.compile(r'(\[nodes\.operator\].*?keys = \[")\w+', re.DOTALL)
+        edit(site, "b", lambda text: operator_key.sub(rf"\g<1>{other}", text, count=1))
+        site.stop("b")
+        site.spawn("b")
+        site["b"].wait()
+
+        assert "node b is running, and has other keys" in site.ctl("replace", "b", "--yes", code=1)
+        assert {member["replica"] for member in site.rows("members")[0]["replicas"]} == {0, 1, 2}
