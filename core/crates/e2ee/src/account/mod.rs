@@ -331,7 +331,9 @@ impl Account {
     /// The version is also above that of an upload that may still be in flight.
     fn upload(&mut self, cx: &mut Context<impl Crypto>, listed_version: u64, mut params: Value) {
         let is_older_store = listed_version > self.stored.version;
-        let last_used = if is_older_store { listed_version + SKIPPED_VERSIONS } else { self.stored.version };
+        let can_skip = listed_version + 2 * SKIPPED_VERSIONS < u64::from(LAST_VERSION);
+        let skipped = if is_older_store && can_skip { SKIPPED_VERSIONS } else { 0 };
+        let last_used = listed_version.max(self.stored.version) + skipped;
 
         self.stored.uploaded_at = cx.now;
         self.stored.version = if listed_version == 0 { 1 } else { last_used + 1 };
