@@ -446,3 +446,8 @@ fn a_shard_is_recovered_from_a_replica_whose_node_has_missed_its_removal() {
 fn an_older_store_replaces_its_key_packages_although_a_later_upload_is_in_flight() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_068_024_560).unwrap()), None);
 }
+
+#[test]
+fn a_mirror_is_made_from_a_file_whose_last_flush_has_failed() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_069_016_430).unwrap()), None);
+}

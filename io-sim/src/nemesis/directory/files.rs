@@ -35,6 +35,11 @@ impl World<'_> {
         fork::assess(self.current_keys(place), &mut |offset, into| disk.read_now(offset, into).is_ok()).ok()
     }
 
+    /// A node opens a stopped replica's file before it changes it, and so sees nothing that a failed flush has left in the cache.
+    fn open_stopped(&mut self, place: Place) {
+        self.processes[place].disk.as_mut().expect("it exists").open();
+    }
+
     /// Makes a file a mirror if its agent says so, or replaces it with an empty mirror. Returns false if the power fails in
     /// the middle, or if the file is corrupt.
     pub(crate) fn prepare_mirror(&mut self, place: Place, config: &ShardConfig) -> bool {
@@ -44,6 +49,7 @@ impl World<'_> {
             return true;
         };
         let terms = agent.directory().mirror_terms(shard);
+        self.open_stopped(place);
         let before = self.stored_log(place);
 
         let sealing = self.sealer_of(place);
@@ -90,6 +96,7 @@ impl World<'_> {
     pub(crate) fn fork_file(&mut self, host: Place, config: &ShardConfig, plan: &ForkPlan) {
         let Some(id) = plan.source else { return self.fork_upload(host, plan) };
         let Some(source) = self.file_on(host, (config.shard, id)) else { return };
+        self.open_stopped(source);
         self.read_keys(source);
         let (crash, file) =
             (self.random.chance(300_000).then(|| self.random.below(9)), &mut self.processes[source]);
@@ -126,6 +133,7 @@ impl World<'_> {
     pub(crate) fn reuse_mirror(&mut self, source: Place, config: &ShardConfig) -> bool {
         let host = self.host_of(source);
         let forks = self.agent(host).expect("it runs").directory().forks_of(config.shard);
+        self.open_stopped(source);
         let before = self.stored_log(source);
         let sealing = self.sealer_of(source);
         let crash = (self.random.chance(200_000) && !self.healed).then(|| self.random.below(9));
