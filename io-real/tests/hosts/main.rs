@@ -24,8 +24,17 @@ use self::traffic::{MARKER, Traffic, assert_all_once_in_order};
 
 const ABC: [&str; 3] = ["a", "b", "c"];
 const CONFIGURATIONS: [&str; 4] = ["a", "b", "c", "operator"];
+const HELP: &str = "\
+cargo xtask hosts
+
+Runs a cluster in network namespaces, and measures failover and the cost of TLS and signatures. It needs root, iproute2,
+nftables and tcpdump, and takes no options.";
 
 fn main() {
+    if std::env::args().any(|argument| argument == "--help" || argument == "-h") {
+        return println!("{HELP}");
+    }
+
     let network = Network::enter();
     let mut nodes = start_on_hosts(&network);
     let captures = [7877, 7878].map(|port| capture(&network, &nodes, port));
