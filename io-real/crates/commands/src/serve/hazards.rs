@@ -56,6 +56,13 @@ pub(super) fn advice(config: &Config) -> Vec<Fact> {
     if let Some(Hazard { text, remedy, .. }) = held_webhooks(config) {
         facts.push(Fact::Advice { text, remedy });
     }
+    if config.awaits_restore_answer() {
+        let name = &config.node.name;
+        facts.push(Fact::Advice {
+            text: format!("node {name} sends no webhooks until it learns whether the cluster was restored"),
+            remedy: "start a node that has data, or set edge.webhooks on this node and send SIGHUP".into(),
+        });
+    }
     facts
 }
 

@@ -20,7 +20,7 @@ use tigerchat_node::admin::{self, Report, SharedReport};
 use tigerchat_node::config::{Config, Overrides};
 use tigerchat_node::control::Control;
 use tigerchat_node::control::configuration::check_tenants;
-use tigerchat_node::control::restored::learn_restore;
+use tigerchat_node::control::restored::{learn_restore, would_have_marker};
 use tigerchat_node::data_file::superblock_of;
 use tigerchat_node::logging;
 use tigerchat_node::metrics::Host;
@@ -49,9 +49,12 @@ pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
     let mut config = Config::load(&args.config, &overrides)?;
     logging::start(config.values.choice("log.level"), config.values.choice("log.format"));
     require_node(&config)?;
+    config.would_have_marker = would_have_marker(&config);
     let log = agent::find_directory(&mut config, &overrides)?;
     let unlisted = config.unlisted_credentials(&overrides)?;
-    learn_restore(&mut config, unlisted.as_ref(), reload::BRIEF_WAIT);
+    if config.must_ask_if_restored() {
+        learn_restore(&mut config, unlisted.as_ref(), reload::BRIEF_WAIT);
+    }
 
     let loaded = Loaded::new(config.clone(), &overrides, &Keyring::default()).map_err(exit::BadFile)?;
     let credentials = loaded.credentials.clone();
@@ -99,6 +102,7 @@ pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
         control: control.clone(),
         records: Vec::new(),
         has_all_records: false,
+        learned_restore: None,
     };
     signals.handle(vec![reactor.handle()], Some(live.start(changes).map_err(StartError::from)?));
     let mut status = StatusLog::new(config.timeouts.replica.ping);

@@ -34,7 +34,7 @@ use super::hazards;
 
 /// The pause before nodes that have not answered are asked for their tenants again. It doubles between these.
 const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
-/// The longest such pause while the node does not know whether its cluster was restored.
+/// The pause before they are asked again whether the cluster was restored.
 const ASK_IF_RESTORED: Duration = Duration::from_secs(1);
 /// How long a start or a reload waits for that answer.
 pub(super) const BRIEF_WAIT: Duration = Duration::from_secs(1);
@@ -116,6 +116,8 @@ pub(super) struct Live {
     /// The tenants that the other nodes have served. Those that start together cannot ask each other beforehand.
     pub(super) records: Vec<TenantNames>,
     pub(super) has_all_records: bool,
+    /// The other nodes' answer on a restore, which the next configuration takes over.
+    pub(super) learned_restore: Option<bool>,
 }
 
 /// The newest version of the directory that the event loop has.
@@ -141,6 +143,31 @@ pub(super) fn watch(versions: &Versions) -> (OnChange, Receiver<()>) {
     (Box::new(on_change), signals)
 }
 
+/// Asks until a node knows, without holding the lock. A node with replicas asks even if it has no webhooks, because it may
+/// outlive all nodes that have the marker.
+fn ask_if_restored(live: &Mutex<Live>) {
+    loop {
+        let current = locked(live);
+        let is_needed = current.config.node.replica.is_some() || current.config.must_ask_if_restored();
+        let mut config = is_needed.then(|| current.config.clone());
+        let credentials = current.credentials.clone();
+        drop(current);
+
+        if let Some(config) = &mut config {
+            learn_restore(config, credentials.as_ref(), FULL_WAIT);
+        }
+        if let Some(is_restored) = config.and_then(|it| it.is_restored) {
+            let mut current = locked(live);
+            current.learned_restore = Some(is_restored);
+            if current.config.is_restored.is_none() {
+                current.adopt();
+            }
+            return;
+        }
+        std::thread::sleep(ASK_IF_RESTORED);
+    }
+}
+
 impl Live {
     /// Follows the directory on a thread of its own, because the audit log is flushed for each change of the nodes.
     /// Returns the handler of SIGHUP.
@@ -155,18 +182,17 @@ impl Live {
                 match changes.recv_timeout(pause) {
                     Ok(()) => locked(&follower).adopt(),
                     Err(RecvTimeoutError::Timeout) => {
-                        let mut live = locked(&follower);
-                        live.ask_other_nodes();
-
-                        let longest =
-                            if live.config.must_ask_if_restored() { ASK_IF_RESTORED } else { ASK_AGAIN.1 };
-                        pause = longest.min(pause * 2);
+                        locked(&follower).ask_other_nodes();
+                        pause = ASK_AGAIN.1.min(pause * 2);
                     }
                     Err(RecvTimeoutError::Disconnected) => return,
                 }
             }
         };
         thread::spawn_named("nodes", follow)?;
+
+        let asker = Arc::clone(&live);
+        thread::spawn_named("restored", move || ask_if_restored(&asker))?;
         Ok(Box::new(move || {
             if let Err(error) = locked(&live).reload() {
                 error!("reload failed, the previous configuration stays in use: {error}");
@@ -186,8 +212,11 @@ impl Live {
         config.assign(&ids.unwrap_or_default())?;
         let directory = self.directory();
         config.adopt(&directory);
-        config.is_restored = config.is_restored.or(self.config.is_restored);
-        learn_restore(&mut config, self.credentials.as_ref(), BRIEF_WAIT);
+        config.is_restored = config.is_restored.or(self.config.is_restored).or(self.learned_restore);
+        config.would_have_marker = self.config.would_have_marker;
+        if config.must_ask_if_restored() {
+            learn_restore(&mut config, self.credentials.as_ref(), BRIEF_WAIT);
+        }
 
         let loaded = Loaded::new(config, &self.overrides, &self.keyring)?;
         let pending = self.started.check_reload(&loaded.config)?;
@@ -267,8 +296,6 @@ impl Live {
             (self.records, self.has_all_records) =
                 tenant_records(&self.config, self.credentials.as_ref(), &self.directory());
             self.adopt();
-        } else if self.config.must_ask_if_restored() {
-            self.adopt();
         }
     }
 
@@ -284,7 +311,7 @@ impl Live {
         disputes.retain(|(id, _)| !config.disputed.contains(id));
         config.disputed.extend(disputes.iter().map(|(id, _)| *id));
         config.adopt(&directory);
-        learn_restore(&mut config, self.credentials.as_ref(), FULL_WAIT);
+        config.is_restored = config.is_restored.or(self.learned_restore);
 
         let problem = self.apply_adopted(config).err().map(|error| {
             format!("it cannot apply the cluster's tenants ({error}): correct that, and send SIGHUP")
@@ -355,6 +382,7 @@ impl Live {
         let Some((control, credentials)) = self.control.as_ref().zip(self.credentials.as_ref()) else {
             return;
         };
+        control.set_known_restore(config.known_restore());
         control.set_compared(Compared::in_force(&self.started, config, &self.compared));
         let (version, mut problems) =
             (if failure.is_none() { directory.version } else { 0 }, Vec::from_iter(failure));

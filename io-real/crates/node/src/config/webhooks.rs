@@ -108,31 +108,28 @@ impl Config {
         self.has_webhooks() && (is_held_by_default || self.values.text(MODE) == "hold")
     }
 
-    /// Whether this node has a replica that the first shard did not begin with.
-    pub(crate) fn has_later_replica(&self) -> bool {
-        self.node.replica.is_some_and(|id| id.0 >= self.values.parsed("shard.replicas"))
+    /// Whether a restore has made this cluster, as far as this node can tell.
+    pub fn known_restore(&self) -> Option<bool> {
+        self.is_restored.or(self.would_have_marker.then_some(false))
     }
 
-    /// Whether a restore has made this cluster, as far as this node can tell. One of the first nodes would have its marker.
-    pub(crate) fn known_restore(&self) -> Option<bool> {
-        let is_first_node = self.node.replica.is_some() && !self.has_later_replica();
-        self.is_restored.or(is_first_node.then_some(false))
-    }
-
-    /// A node with a later replica asks even without webhooks, because it may outlive all nodes that know.
+    /// Whether its webhooks depend on a restore of which only other nodes can know.
     pub fn must_ask_if_restored(&self) -> bool {
-        let is_decisive = self.has_webhooks() && self.holds_if_restored();
-        self.is_restored.is_none() && (is_decisive || self.has_later_replica())
+        self.is_restored.is_none() && self.has_webhooks() && self.holds_if_restored()
+    }
+
+    /// Whether it sends no webhooks until another node has answered.
+    pub fn awaits_restore_answer(&self) -> bool {
+        self.must_ask_if_restored() && !self.would_have_marker
     }
 
     pub fn may_send_webhooks(&self) -> bool {
-        let awaits_answer = self.has_webhooks() && self.holds_if_restored() && self.known_restore().is_none();
-        !awaits_answer && !self.holds_webhooks()
+        !self.awaits_restore_answer() && !self.holds_webhooks()
     }
 
     pub fn held_webhooks(&self) -> Vec<HeldWebhook> {
         let mut held = Vec::new();
-        for tenant in self.tenants.iter().filter(|_| self.holds_webhooks()) {
+        for tenant in self.tenants.iter().filter(|_| !self.may_send_webhooks()) {
             for webhook in &tenant.webhooks {
                 held.push(HeldWebhook { tenant: tenant.name.clone(), name: webhook.name.clone() });
             }

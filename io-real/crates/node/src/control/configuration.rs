@@ -105,9 +105,14 @@ impl Control {
         *locked(&self.in_force) = in_force;
     }
 
+    /// Sets what this node tells others about a restore.
+    pub fn set_known_restore(&self, known: Option<bool>) {
+        *locked(&self.known_restore) = known;
+    }
+
     pub(super) fn describe_in_force(&self) -> Result<Value, Refusal> {
         let mut in_force = json!(*locked(&self.in_force));
-        in_force[RESTORED] = self.current().config.known_restore().into();
+        in_force[RESTORED] = (*locked(&self.known_restore)).into();
 
         // The caller may connect next, so the loop must have turned since.
         self.on_loop(|_| in_force)

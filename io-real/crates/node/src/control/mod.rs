@@ -115,6 +115,7 @@ pub struct Control {
     copies: Copies,
     current: Mutex<Arc<Current>>,
     in_force: Mutex<InForce>,
+    known_restore: Mutex<Option<bool>>,
     comparison: Mutex<Comparison>,
     permits: Mutex<Permits>,
     /// The number of open connections of each key's owner, without the kept ones.
@@ -177,6 +178,7 @@ impl Control {
             offered: Mutex::default(),
             current: Mutex::new(Current::new(config, credentials)),
             in_force: Mutex::default(),
+            known_restore: Mutex::default(),
             comparison: Mutex::new(Comparison::new(settings_changed)),
             permits: Mutex::default(),
             connections: Mutex::default(),

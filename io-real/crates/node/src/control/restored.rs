@@ -1,7 +1,8 @@
-//! How a node learns whether a restore has made its cluster. No restore runs on an edge-only node, or on one that is added later.
+//! How a node learns whether a restore has made its cluster. No restore runs on an edge-only node, on a node that is added
+//! later, or on a new volume.
 //!
-//! Invariant: a node that was added later does not deny a restore until it has learned that there was none. Nodes that are
-//! added together trust each other before the cluster trusts them.
+//! Invariant: a node that has started without data does not deny a restore until another node has. Nodes that are added
+//! together trust each other before the cluster trusts them. A denial is never stored, so a restart corrects a wrong one.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,33 +14,33 @@ use super::client::{Remote, ask_others};
 use super::protocol::Request;
 use crate::backup::marker;
 use crate::config::Config;
+use crate::data_file::superblock_of;
+use crate::recovery::files;
 
 /// The field of a node's configuration in force. It is null while the node does not know, and absent in 0.1.2.
 pub(super) const RESTORED: &str = "restored";
 
-/// The wait for the others after a denial. A first node that has lost its volume has lost its marker too.
+/// The wait for the others after a denial, because the data may have been moved without its marker.
 const AFTER_DENIAL: Duration = Duration::from_millis(500);
 
-/// Asks the nodes with replicas if that is still necessary, waits for up to `patience`, and stores the answer.
-pub fn learn_restore(config: &mut Config, credentials: Option<&Arc<Credentials>>, patience: Duration) {
-    let Some(credentials) = credentials else {
-        // Over plain links, a node cannot ask.
-        config.is_restored.get_or_insert(false);
-        return;
+/// Whether a starting node would have the marker of a restore: it has data of the cluster, or is about to begin it.
+pub fn would_have_marker(config: &Config) -> bool {
+    let has_joined = |path| {
+        superblock_of(path).is_ok_and(|found| !found.members.is_unknown() || found.members.is_mirror())
     };
+    config.may_begin_again() || files::list(config).iter().any(|(path, ..)| has_joined(path))
+}
 
-    if config.must_ask_if_restored() {
-        config.is_restored = ask(config, credentials, patience);
+/// Asks the nodes with replicas unless the answer is known, and waits for up to `patience`. A restore leaves its marker here too.
+pub fn learn_restore(config: &mut Config, credentials: Option<&Arc<Credentials>>, patience: Duration) {
+    if config.is_restored.is_none() {
+        // Over plain links, a node cannot ask.
+        config.is_restored = credentials.map_or(Some(false), |it| ask(config, it, patience));
     }
 
-    // A new node's data folder may not exist yet, so each call tries again.
-    let stored = match config.is_restored {
-        Some(is_restored) if is_restored || config.has_later_replica() => {
-            marker::ensure(&config.state_folder(), config.cluster, is_restored)
-        }
-        _ => Ok(()),
-    };
-    if let Err(error) = stored {
+    let folder = config.state_folder();
+    let lacks_marker = config.is_restored == Some(true) && !marker::path(&folder, config.cluster).exists();
+    if lacks_marker && let Err(error) = marker::write(&folder, config.cluster) {
         tracing::debug!("the next start may ask again whether the cluster was restored: {error}");
     }
 }
@@ -62,7 +63,7 @@ fn ask(config: &Config, credentials: &Arc<Credentials>, patience: Duration) -> O
         }
     }
 
-    // If all first nodes were replaced under an earlier release, no node knows, and none has a marker.
+    // If no node has data, none has anything of a restore.
     let others = config.nodes.iter().filter(|node| node.replica.is_some() && node.name != config.node.name);
     (is_denied || unaware == others.count()).then_some(false)
 }

@@ -1,6 +1,7 @@
 """A restored cluster serves at once, and posts to the original's receivers only once its operator has chosen that."""
 
 import re
+import shutil
 
 import pytest
 
@@ -53,9 +54,9 @@ def assert_held_until_chosen(copy, name, receiver):
     assert receiver.wait_for("after", 1)[0]["event"]["body"] == "two"
 
 
-def init_copy(folder):
+def init_copy(folder, names="a"):
     flags = ["--restore", folder / "backup", "--old-operator", folder / "old/operator"]
-    return Site(folder / "copy", "a", size=None, flags=flags)
+    return Site(folder / "copy", names, size=None, flags=flags)
 
 
 def test_init_holds_webhooks(tmp_path, receiver):
@@ -111,21 +112,42 @@ def start_unlisted_nodes(site, names, receiver):
         wait_until("the node has started", lambda it=site[name]: "started" in it.log.read_text())
 
 
-def markers(node):
-    return [path.name for kind in ("restored", "original") for path in node.folder.glob(f"data/{kind}-*")]
+def has_marker(site, name):
+    return (site[name].folder / f"data/restored-{site.id}").exists()
 
 
 def test_nodes_that_are_added_together_learn_of_a_restore(tmp_path, receiver):
     back_up(tmp_path, receiver, shards=1)
     with init_copy(tmp_path) as copy:
         start_unlisted_nodes(copy.start(), "bc", receiver)
+        wait_until("the alert has its series", lambda: "webhook_is_sender" in (copy["b"].admin("/metrics") or ""))
         for name in "bc":
             copy.ctl("node", "add", name)
 
-        wait_until("both have the marker", lambda: markers(copy["b"]) and markers(copy["c"]))
-        assert markers(copy["b"]) == markers(copy["c"]) == [f"restored-{copy.id}"]
+        wait_until("both have the marker", lambda: has_marker(copy, "b") and has_marker(copy, "c"))
         wait_until("both hold", lambda: all(f"node {name} holds its" in str(copy.status()) for name in "bc"))
         assert_held_until_chosen(copy, "c", receiver)
+
+
+def test_a_first_node_without_webhooks_regains_the_marker_on_a_new_volume(tmp_path, receiver):
+    back_up(tmp_path, receiver, shards=1)
+    with init_copy(tmp_path, "abc") as copy:
+        copy.start().stop("b")
+        shutil.rmtree(copy["b"].folder / "data")
+        copy.spawn("b")
+        wait_until("it has the marker again", lambda: has_marker(copy, "b"))
+
+
+def test_an_edge_waits_visibly_until_a_node_with_data_answers(tmp_path, receiver):
+    with Site(tmp_path / "site", "ae") as site:
+        receiver.register(site["e"])
+        site.spawn("e")
+        waits = "sends no webhooks until it learns"
+        wait_until("the wait is reported", lambda: waits in site.ctl("status", code=1))
+
+        site.spawn("a")
+        wait_until("the webhook has a sender", lambda: site["e"].metric("webhook_is_sender"))
+        wait_until("the wait has ended", lambda: waits not in str(site.status()))
 
 
 def test_nodes_that_are_added_to_an_original_cluster_send(tmp_path, receiver):
@@ -135,4 +157,3 @@ def test_nodes_that_are_added_to_an_original_cluster_send(tmp_path, receiver):
             site.ctl("node", "add", name)
 
         wait_until("the webhook has a sender", lambda: any(site[name].metric("webhook_is_sender") for name in "bc"))
-        wait_until("both have the marker", lambda: markers(site["b"]) == markers(site["c"]) == [f"original-{site.id}"])
