@@ -29,15 +29,23 @@ pub(crate) struct Store {
     pub(crate) texts: BTreeMap<u64, Text>,
     /// The first source of each text that it has ever had, by the entry's time.
     pub(crate) sources: BTreeMap<String, Source>,
-    /// The times of the texts that it has got as copies, even if it had them before.
-    pub(crate) copied: BTreeSet<String>,
+    /// When it last got each text as a copy, even if it had that before, by the entry's time.
+    pub(crate) copied: BTreeMap<String, u64>,
+    /// When it last changed each of its asks, by the record's key.
+    asked: BTreeMap<String, u64>,
 }
 
 impl Store {
     /// Takes a transaction before it is applied. A text is from the group if the cursor passes its entry.
-    pub(crate) fn note_sources(&mut self, output: &Output) {
+    pub(crate) fn note_sources(&mut self, output: &Output, now: u64) {
         let mut cursor = None;
         for write in &output.writes {
+            if let Write::Put { key, .. } = write
+                && key.contains("/resending/ask/")
+            {
+                self.asked.insert(key.clone(), now);
+            }
+
             let Write::Text { text: Text { seq, time, body: Some(_), .. } } = write else { continue };
             let names_left_out = |it: &Event| matches!(it, Event::Done { outcome: Ok(result), .. } if result["time"] == **time && result["left_out"].is_array());
             let source = if *seq <= *cursor.get_or_insert_with(|| number(&self.room_state()["seq"])) {
@@ -48,10 +56,21 @@ impl Store {
                 Source::Decrypted
             };
             if source == Source::Copied && self.texts.get(seq).is_none_or(|it| it.body.is_none()) {
-                self.copied.insert(time.clone());
+                self.copied.insert(time.clone(), now);
             }
             self.sources.entry(time.clone()).or_insert(source);
         }
+    }
+
+    /// Since when it has waited for an answer with this text. `None` if it has sent no ask for it.
+    pub(crate) fn asked_at(&self, seq: u64) -> Option<u64> {
+        let has_seq = |span: &Value| (number(&span["from"])..=number(&span["to"])).contains(&seq);
+        let is_waiting = |key: &str| {
+            let ask = self.json(key);
+            ask["is_sent"] == true && ask["seqs"].as_array().is_some_and(|spans| spans.iter().any(has_seq))
+        };
+        let open = self.asked.iter().filter(|(key, _)| self.records.contains_key(*key) && is_waiting(key));
+        open.map(|(_, at)| *at).max()
     }
 
     pub(crate) fn apply(&mut self, write: Write) {

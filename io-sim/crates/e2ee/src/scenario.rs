@@ -350,7 +350,7 @@ impl<S: Suite> Scenario<S> {
         if !crashes || self.below(2) == 0 {
             self.hosts[at].has_stopped = output.events.iter().any(|it| matches!(it, Event::Stopped { .. }));
             self.backend.is_stale |= !output.writes.is_empty();
-            self.hosts[at].store.note_sources(&output);
+            self.hosts[at].store.note_sources(&output, self.now);
             for write in output.writes {
                 if let Write::Text { text } = &write {
                     self.count(if text.body.is_some() { "texts read" } else { "unreadable entries" });

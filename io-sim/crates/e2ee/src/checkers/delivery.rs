@@ -94,11 +94,15 @@ impl<C: Crypto> Audit<'_, C> {
     }
 
     /// Retention can take a text from the devices that knew it first, and a fork can bring its entry back.
-    fn has_only_copies(&self, user: &str, message: &Kept<'_>) -> bool {
-        let suppliers = self.hosts.iter().filter(|it| message.can_supply(it, user));
+    /// The asker's own devices count only if they have got their copies after its ask.
+    fn has_only_copies(&self, asker: &Host<C>, message: &Kept<'_>) -> bool {
+        let suppliers = self.hosts.iter().filter(|it| message.can_supply(it, &asker.user));
         let stores = Vec::from_iter(suppliers.map(|it| &it.store));
         let had_original = stores.iter().any(|it| it.sources.get(message.time) != Some(&Source::Copied));
-        stores.is_empty() || (had_original && stores.iter().all(|it| it.copied.contains(message.time)))
+
+        let asked_at = asker.store.asked_at(message.point.seq);
+        let may_be_late = |copied_at: &u64| had_original || asked_at.is_some_and(|at| at < *copied_at);
+        stores.iter().all(|it| it.copied.get(message.time).is_some_and(may_be_late))
     }
 
     fn supplier(&self, user: &str, message: &Kept<'_>) -> Option<&Host<C>> {
@@ -167,9 +171,10 @@ impl Ledger {
         let mut owed = Vec::new();
         for message in self.kept(audit.current) {
             let hosts = audit.hosts.iter().enumerate();
-            for (host, Host { user, .. }) in hosts.filter(|(_, it)| it.is_live() && !message.is_held_by(it)) {
+            for (host, asker) in hosts.filter(|(_, it)| it.is_live() && !message.is_held_by(it)) {
+                let user = &asker.user;
                 if audit.supplier(user, &message).is_some() && audit.is_entitled(user, &message) {
-                    let needs_copy = audit.has_only_copies(user, &message);
+                    let needs_copy = audit.has_only_copies(asker, &message);
                     owed.push(Owed { host, seq: message.point.seq, needs_copy });
                 }
             }
