@@ -451,3 +451,13 @@ fn an_older_store_replaces_its_key_packages_although_a_later_upload_is_in_flight
 fn a_mirror_is_made_from_a_file_whose_last_flush_has_failed() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_069_016_430).unwrap()), None);
 }
+
+#[test]
+fn a_device_asks_again_for_a_text_that_its_sibling_has_got_after_its_ask() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_069_020_291).unwrap()), None);
+}
+
+#[test]
+fn a_writer_to_a_room_that_was_created_again_resumes_from_a_position_in_the_lost_one() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_069_022_095).unwrap()), None);
+}

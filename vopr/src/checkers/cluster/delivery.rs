@@ -27,6 +27,13 @@ struct Received {
     origin: Origin,
 }
 
+/// The first and the last entry that a user has received in a room.
+#[derive(Debug)]
+struct Followed {
+    first: Origin,
+    last: Origin,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Delivery {
     /// By body.
@@ -37,6 +44,7 @@ pub(super) struct Delivery {
     received: BTreeMap<(RoomKey, u64), Vec<Received>>,
     /// The first entry that each user has written to a room. It proves that the room exists, and that the user may enter it.
     written: BTreeMap<(User, String), Origin>,
+    followed: BTreeMap<(User, String), Followed>,
     /// The last sequence of each subscription. `None` until the edge has said where one from now on begins.
     subscriptions: BTreeMap<(User, String), Option<u64>>,
 }
@@ -48,6 +56,9 @@ impl Delivery {
         require(last == Some(seq - 1), || format!("{user} received entry {seq} of {room} after {last:?}"))?;
 
         let origin = run.forks.origin(user);
+        let followed = self.followed.entry((user, room.into()));
+        followed.or_insert(Followed { first: origin, last: origin }).last = origin;
+
         let is_kept = |origin| !run.may_be_lost(user.tenant, room, origin);
         let earlier = self.received.entry(((user.tenant, room.into()), seq)).or_default();
         if let Some(other) =
@@ -78,7 +89,12 @@ impl Delivery {
                 let received = self.received.get(&((user.tenant, room.into()), from));
                 has_forked && received.is_none_or(|all| all.iter().any(is_past_fork))
             }
-            Discontinuity::Deleted => self.may_be_missing(run, user, room),
+            Discontinuity::Deleted if self.may_be_missing(run, user, room) => true,
+            Discontinuity::Deleted if self.may_follow_lost_room(run, user, room) => {
+                // The subscription ends with an error. The user's next write proves again that the room exists.
+                self.written.remove(&(user, room.into()));
+                true
+            }
             Discontinuity::Restored => {
                 run.forks.restores > 0 || run.has_lost_fork() || self.may_be_missing(run, user, room)
             }
@@ -95,6 +111,14 @@ impl Delivery {
         let Some(forks) = run.last_fork_of(user.tenant, room) else { return false };
         let first = self.written.get(&(user, room.into()));
         first.is_none_or(|it| it.known_forks >= forks || run.may_be_lost(user.tenant, room, *it))
+    }
+
+    /// Whether a fork may have lost all that the user has received in a room. The user's stored position may then be of a
+    /// room that was created again, even if the user has written to the new one.
+    fn may_follow_lost_room(&self, run: &Run, user: User, room: &str) -> bool {
+        let may_be_lost = |origin| run.may_be_lost(user.tenant, room, origin);
+        let followed = self.followed.get(&(user, room.into()));
+        followed.is_some_and(|it| may_be_lost(it.first) && may_be_lost(it.last))
     }
 
     fn on_client(&mut self, run: &Run, user: User, event: &ClientEvent) -> Result<(), String> {
