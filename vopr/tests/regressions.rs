@@ -461,3 +461,8 @@ fn a_device_asks_again_for_a_text_that_its_sibling_has_got_after_its_ask() {
 fn a_writer_to_a_room_that_was_created_again_resumes_from_a_position_in_the_lost_one() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_069_022_095).unwrap()), None);
 }
+
+#[test]
+fn an_unused_shard_gets_no_replay_from_its_second_founding() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_069_027_060).unwrap()), None);
+}

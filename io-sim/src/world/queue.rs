@@ -92,6 +92,11 @@ impl Queue {
         self.order.push(Reverse(key));
     }
 
+    /// The pending events, in no order.
+    pub(crate) fn events_mut(&mut self) -> impl Iterator<Item = &mut Scheduled> {
+        self.events.iter_mut().flatten()
+    }
+
     fn next_key(&self) -> Key {
         self.order.peek().map_or(self.turn, |Reverse(event)| self.turn.min(*event))
     }

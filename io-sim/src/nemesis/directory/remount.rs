@@ -12,13 +12,16 @@ use crate::faults::cluster::REPLICAS;
 use crate::faults::mix::Operation;
 use crate::observe::record::{Fault, Record};
 use crate::workload::notices::Notice;
-use crate::world::World;
 use crate::world::network::Place;
+use crate::world::queue::Scheduled;
 use crate::world::random::{Ppm, Random};
+use crate::world::{Event, World};
 
 const MISSING_FOR: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_secs(4);
 /// The chance that only the data files are missing, and the cached directory is left.
 const KEEPS_CACHE: Ppm = 400_000;
+/// The number of a connection that no link has.
+const CLOSED: u32 = u32::MAX;
 
 struct Volume {
     host: Place,
@@ -92,17 +95,31 @@ impl World<'_> {
             let must_exist = self.must_exist(place, log.directory());
             Some(VolumeFile { place, image: process.disk.as_ref()?.image(), life: process.life, must_exist })
         };
-        let files = self.files_on(host).into_iter().filter_map(save).collect();
+        let files = Vec::from_iter(self.files_on(host).into_iter().filter_map(save));
         self.wipe(host);
+        self.end_replays(&files);
 
         let machine = &mut self.cluster.machines[host];
         let cached = if keeps_cache { machine.cached.clone() } else { std::mem::take(&mut machine.cached) };
         Volume { host, files, cached }
     }
 
+    /// Stops the replays to replicas whose shard may be founded again, because only a link tells the frames of two foundings
+    /// apart. A production link admits no frame from before its receiver's restart.
+    fn end_replays(&mut self, files: &[VolumeFile]) {
+        for event in self.queue.events_mut() {
+            if let Scheduled::Event(Event::Arrival { to, connection, .. }) = event
+                && files.iter().any(|it| it.place == *to && !it.must_exist)
+            {
+                connection.get_or_insert(CLOSED);
+            }
+        }
+    }
+
     /// The volume hides whatever its node has written meanwhile.
     fn mount(&mut self, volume: Volume) {
         self.wipe(volume.host);
+        self.end_replays(&volume.files);
         self.cluster.machines[volume.host].cached = volume.cached;
 
         for VolumeFile { place, image, life, must_exist } in volume.files {
