@@ -49,12 +49,7 @@ pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
     let mut config = Config::load(&args.config, &overrides)?;
     logging::start(config.values.choice("log.level"), config.values.choice("log.format"));
     require_node(&config)?;
-    config.would_have_marker = would_have_marker(&config);
-    let log = agent::find_directory(&mut config, &overrides)?;
-    let unlisted = config.unlisted_credentials(&overrides)?;
-    if config.must_ask_if_restored() {
-        learn_restore(&mut config, unlisted.as_ref(), reload::BRIEF_WAIT);
-    }
+    let log = learn_cluster(&mut config, &overrides)?;
 
     let loaded = Loaded::new(config.clone(), &overrides, &Keyring::default()).map_err(exit::BadFile)?;
     let credentials = loaded.credentials.clone();
@@ -117,6 +112,18 @@ pub(crate) fn run(args: &cli::Serve) -> Result<(), Failure> {
     result.map_err(|error| data_file::explain(&config, &error))?;
     info!("stopped");
     Ok(())
+}
+
+/// Finds the directory, and asks whether the cluster was restored if the node's webhooks depend on that.
+fn learn_cluster(config: &mut Config, overrides: &Overrides) -> Result<DirectoryLog, Failure> {
+    config.would_have_marker = would_have_marker(config);
+    let log = agent::find_directory(config, overrides)?;
+
+    let unlisted = config.unlisted_credentials(overrides)?;
+    if config.must_ask_if_restored() {
+        learn_restore(config, unlisted.as_ref(), reload::BRIEF_WAIT);
+    }
+    Ok(log)
 }
 
 fn require_node(config: &Config) -> Result<(), Failure> {

@@ -94,6 +94,7 @@ pub struct Config {
     /// Whether a restore has made this cluster. `None` if this node has no marker, and has not learned it from other nodes.
     pub is_restored: Option<bool>,
     /// Whether the node [would have that marker](crate::control::restored::would_have_marker), as of its start.
+    /// Until it starts, a node with replicas is taken to, so that `check-config` reads the files of its webhooks.
     pub would_have_marker: bool,
     listed: Arc<Listed>,
     regions: Option<Regions>,
@@ -135,7 +136,7 @@ impl Config {
             listed: Arc::new(Listed { nodes: nodes.clone(), tenants: tenants.clone() }),
             disputed: Vec::new(),
             is_restored: None,
-            would_have_marker: false,
+            would_have_marker: node.replica.is_some(),
             cluster,
             node,
             nodes,
