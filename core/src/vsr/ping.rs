@@ -12,7 +12,9 @@ use super::replica::{Ignored, Replica, Status, Timer};
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::types::ReplicaId;
-use crate::wire::flags::ping::{DISK_FULL, MAY_IDLE, NORMAL, ROLLBACK_CHECK_PENDING, WANTS_PURGE};
+use crate::wire::flags::ping::{
+    ACKNOWLEDGED, DISK_FULL, MAY_IDLE, NORMAL, ROLLBACK_CHECK_PENDING, WANTS_PURGE,
+};
 use crate::wire::frame::{Command, Frame};
 
 impl<M: Machine> Replica<M> {
@@ -76,8 +78,13 @@ impl<M: Machine> Replica<M> {
             0
         };
         let purge = if self.asks_for_purge() { WANTS_PURGE } else { 0 };
-        frame.header.flags =
-            (position | purge | disk_full | if self.may_idle() { MAY_IDLE } else { 0 }).into();
+        let idle = if self.may_idle() { MAY_IDLE } else { 0 };
+
+        // A `prepare_ok` for committed ops is not repeated, and may have been sent before the link to the primary was up.
+        let has_acknowledged = self.is_backup() && self.acks.acknowledged() == self.writes.durable_op();
+        let acknowledged = if position == NORMAL && has_acknowledged { ACKNOWLEDGED } else { 0 };
+
+        frame.header.flags = (position | purge | disk_full | idle | acknowledged).into();
         frame
     }
 

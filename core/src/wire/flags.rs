@@ -21,6 +21,8 @@ pub(crate) mod ping {
     pub(crate) const MAY_IDLE: u16 = 32;
     /// The sender has waited for a purge for long enough.
     pub(crate) const WANTS_PURGE: u16 = 64;
+    /// The sender has sent a `prepare_ok` for the frame's view and op. This is for operators, and counts towards no quorum.
+    pub(crate) const ACKNOWLEDGED: u16 = 128;
 }
 
 /// Flags of a mirror's `ping` and of the `pong` that answers it, in addition to `ping::WANTS_PURGE`.

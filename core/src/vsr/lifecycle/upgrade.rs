@@ -16,6 +16,7 @@ use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::log::pipeline::Pending;
 use crate::vsr::replica::{Replica, Status};
 use crate::wire::entry::{EntryHeader, RequestHeader, RequestKind, Requests};
+use crate::wire::flags::ping::ACKNOWLEDGED;
 use crate::wire::frame::{Command, FrameHeader};
 use crate::wire::rules::Rules;
 
@@ -85,6 +86,14 @@ impl Release {
     }
 }
 
+fn is_acknowledgement(header: &FrameHeader) -> bool {
+    match header.command() {
+        Command::PrepareOk => true,
+        Command::Ping | Command::Pong => header.flags.get() & ACKNOWLEDGED != 0,
+        _ => false,
+    }
+}
+
 /// The rise in release between consecutive entries, 0 or 1. `None` if they cannot be consecutive.
 pub(in crate::vsr) fn step(lower: &EntryHeader, upper: &EntryHeader) -> Option<u32> {
     upper.release.get().checked_sub(lower.release.get()).filter(|step| *step <= 1)
@@ -132,7 +141,7 @@ impl<M: Machine> Replica<M> {
         let counts = |known: &&mut MemberReport| one_counts || incarnation >= known.incarnation;
         let Some(known) = self.release.reports.get_mut(from).filter(counts) else { return };
         let mut acknowledged = if incarnation == known.incarnation { known.acknowledged } else { (0, 0) };
-        if header.command() == Command::PrepareOk {
+        if is_acknowledgement(header) {
             acknowledged = acknowledged.max((header.view.get(), header.op.get()));
         }
         *known = MemberReport { incarnation, newest, at, acknowledged };

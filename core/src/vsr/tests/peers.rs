@@ -325,6 +325,25 @@ fn member_status_shows_acknowledgements_of_the_current_process_and_view() {
 }
 
 #[test]
+fn member_status_learns_of_a_lost_acknowledgement_from_a_ping() {
+    let mut primary = replica(0);
+    let mut status_after_ping = |backup: &One| {
+        primary.note_release(IDS[1], &backup.position_frame(Command::Ping).header);
+        primary.known_of(IDS[1]).acknowledged
+    };
+
+    let mut backup = replica(1);
+    have_log(&mut backup, 3);
+    backup.state_lost = true;
+    backup.advance_durable(&mut vec![]);
+    assert_eq!((backup.writes.durable_op(), status_after_ping(&backup)), (3, 0));
+
+    backup.state_lost = false;
+    assert!(sends(&effects_of(|effects| backup.advance_durable(effects)), Command::PrepareOk));
+    assert_eq!(status_after_ping(&backup), 3);
+}
+
+#[test]
 fn a_member_that_has_never_reported_lacks_every_committed_op() {
     let mut one = replica(0);
     have_log(&mut one, 3);
