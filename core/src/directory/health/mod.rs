@@ -139,7 +139,7 @@ pub fn assess(directory: &Directory, nodes: &[Surveyed]) -> Verdict {
     let shards = Shard::all(directory, nodes);
     let mut found = Vec::from_iter(all_silent(nodes));
     found.extend(shards.iter().filter_map(Shard::outage));
-    if shards.iter().any(Shard::is_leaderless) {
+    if shards.iter().any(|shard| shard.is_leaderless() && shard.refusing().is_none()) {
         let promotion = regions::promotion(directory, nodes);
         let remedy = promotion
             .as_deref()

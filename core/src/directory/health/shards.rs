@@ -77,6 +77,11 @@ impl<'a> Shard<'a> {
         self.leader.is_none() && (self.members.is_empty() || !self.members.iter().all(Member::is_unasked))
     }
 
+    /// The nodes of its replicas that run, but refuse to report. One of them may lead it.
+    pub(super) fn refusing(&self) -> Option<String> {
+        self.names(&|it| matches!(it.node.presence, Presence::Refuses(_)))
+    }
+
     /// The voters that follow the leader.
     fn counted(&self) -> usize {
         let Some((_, leader)) = self.leader else { return 0 };
@@ -124,6 +129,16 @@ impl<'a> Shard<'a> {
 
     fn without_leader(&self) -> Finding {
         let (title, down) = (title(self.id), self.names(&|it| it.node.presence == Presence::Down));
+        if let Some(refusing) = self.refusing() {
+            let text = format!("{title} has no known leader, and {refusing} cannot be asked");
+            return Finding::new(
+                self.outage,
+                "no_leader",
+                &text,
+                "it may be serving, so correct the keys first",
+            );
+        }
+
         let is_missing = |member: &Member<'_>| {
             member.reports(&Fact::DataFileMissing)
                 || member.replica.is_some_and(|it| it.state == ReplicaState::Lost)

@@ -45,7 +45,7 @@ pub fn stopped_nodes(
 
     let up = Vec::from_iter(nodes.iter().filter(|it| it.report.is_some()).map(|it| it.name.clone()));
     if 2 * up.len() <= nodes.len() {
-        // A minority with other keys is no obstacle: it has no quorum, and the rejoin may repeat its lost rotation.
+        // A minority with other keys is no obstacle: its files are kept, and the rejoin may repeat its lost rotation.
         let mismatch = nodes.iter().find_map(|it| it.key_mismatch());
         let too_few = format!("{} of the {} nodes of {region} answer: start them", up.len(), nodes.len());
         return Err(mismatch.unwrap_or(too_few));
@@ -101,7 +101,7 @@ pub fn require_old_files(
     if 2 * readable <= all && !is_lost_shard(directory, shard) && !is_partial {
         return Err(not_ready(format!(
             "{readable} of the {all} old files of shard {} can be read, so lost erasures and bans could be missed: \
-             start the other nodes, or give --partial",
+             start the other nodes, correct their keys if they run, or give --partial",
             shard.0
         )));
     }

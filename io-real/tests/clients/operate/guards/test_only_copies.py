@@ -141,15 +141,35 @@ def test_an_unreadable_mirror_that_has_missed_a_promotion_is_set_aside(tmp_path)
         assert mirror.with_name(f"{mirror.name}.abandoned").read_text() == "unreadable"
 
 
+def restart_with_another_operator_key(site, name, key):
+    operator_key = re.compile(r'(\[nodes\.operator\].*?keys = \[")\w+', re.DOTALL)
+    edit(site, name, lambda text: operator_key.sub(rf"\g<1>{key}", text, count=1))
+    site.stop(name)
+    site.spawn(name)
+    site[name].wait()
+
+
 def test_a_running_node_that_refuses_the_operator_is_not_replaced(tmp_path):
     with Site(tmp_path / "site") as site:
-        site.start()
-        other = make_key(tmp_path / "other.key")
-        operator_key = re.compile(r'(\[nodes\.operator\].*?keys = \[")\w+', re.DOTALL)
-        edit(site, "b", lambda text: operator_key.sub(rf"\g<1>{other}", text, count=1))
-        site.stop("b")
-        site.spawn("b")
-        site["b"].wait()
+        restart_with_another_operator_key(site.start(), "b", make_key(tmp_path / "other.key"))
 
         assert "node b is running, and has other keys" in site.ctl("replace", "b", "--yes", code=1)
         assert {member["replica"] for member in site.rows("members")[0]["replicas"]} == {0, 1, 2}
+
+
+def test_status_suggests_no_recovery_while_a_quorum_refuses_the_operator(tmp_path):
+    with Site(tmp_path / "site") as site:
+        other = make_key(tmp_path / "other.key")
+        site.start()
+        for name in "ab":
+            restart_with_another_operator_key(site, name, other)
+
+        # This lets a or b lead.
+        site.stop("c")
+        site.chat("a").join("room").socket.close()
+        site.spawn("c")
+        site["c"].wait()
+
+        status = site.ctl("status", code=1)
+        assert "a and b cannot be asked" in status.splitlines()[0]
+        assert "recover" not in status
