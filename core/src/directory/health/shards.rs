@@ -77,9 +77,11 @@ impl<'a> Shard<'a> {
         self.leader.is_none() && (self.members.is_empty() || !self.members.iter().all(Member::is_unasked))
     }
 
-    /// The nodes of its replicas that run, but refuse to report. One of them may lead it.
+    /// The nodes of its replicas that refuse to report, if a majority of the replicas may be running with them.
     pub(super) fn refusing(&self) -> Option<String> {
-        self.names(&|it| matches!(it.node.presence, Presence::Refuses(_)))
+        let running = self.members.iter().filter(|it| it.node.presence != Presence::Down).count();
+        let refusing = self.names(&|it| matches!(it.node.presence, Presence::Refuses(_)));
+        refusing.filter(|_| 2 * running > self.members.len())
     }
 
     /// The voters that follow the leader.
@@ -131,12 +133,7 @@ impl<'a> Shard<'a> {
         let (title, down) = (title(self.id), self.names(&|it| it.node.presence == Presence::Down));
         if let Some(refusing) = self.refusing() {
             let text = format!("{title} has no known leader, and {refusing} cannot be asked");
-            return Finding::new(
-                self.outage,
-                "no_leader",
-                &text,
-                "it may be serving, so correct the keys first",
-            );
+            return Finding::new(self.outage, "no_leader", &text, "it may be serving, so correct that first");
         }
 
         let is_missing = |member: &Member<'_>| {

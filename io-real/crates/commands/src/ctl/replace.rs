@@ -56,6 +56,10 @@ pub(crate) fn run(
     let (lost, name) = (&args.node, args.with.as_ref().unwrap_or(&args.node));
     let address =
         fleet.node(lost).and_then(|_| fleet.node(name))?.address.clone().expect("a node has an address");
+    if fleet.survey().iter().any(|node| node.name == *lost && node.has_other_keys) {
+        return Err(Refused::OtherKeys(lost.clone()).numbered());
+    }
+
     let mut nodes = Vec::new();
     fleet.wait_until(PRIMARY_WITHIN, |seen| {
         nodes = seen.to_vec();
@@ -106,10 +110,6 @@ fn plan(
         if node(lost).replica().is_some_and(|replica| replica.in_service) {
             return Err(Refused::Running(lost.into()));
         }
-        if node(lost).has_other_keys {
-            return Err(Refused::OtherKeys(lost.into()));
-        }
-
         let fresh = shard.highest.checked_add(1).ok_or(Refused::NoIds)?.max(unused);
         return Ok((Some(old), if lost == name { fresh } else { configured }));
     }
