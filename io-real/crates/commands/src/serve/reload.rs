@@ -34,7 +34,7 @@ use super::hazards;
 
 /// The pause before nodes that have not answered are asked for their tenants again. It doubles between these.
 const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
-/// The pause before they are asked again whether the cluster was restored.
+/// The longest pause before they are asked again whether the cluster was restored.
 const ASK_IF_RESTORED: Duration = Duration::from_secs(1);
 /// How long a start or a reload waits for that answer.
 pub(super) const BRIEF_WAIT: Duration = Duration::from_secs(1);
@@ -146,6 +146,7 @@ pub(super) fn watch(versions: &Versions) -> (OnChange, Receiver<()>) {
 /// Asks until a node knows, without holding the lock. A node with replicas asks even if it has no webhooks, because it may
 /// outlive all nodes that have the marker.
 fn ask_if_restored(live: &Mutex<Live>) {
+    let mut pause = ASK_AGAIN.0;
     loop {
         let current = locked(live);
         let is_needed = current.config.node.replica.is_some() || current.config.must_ask_if_restored();
@@ -164,7 +165,9 @@ fn ask_if_restored(live: &Mutex<Live>) {
             }
             return;
         }
-        std::thread::sleep(ASK_IF_RESTORED);
+
+        std::thread::sleep(pause);
+        pause = ASK_IF_RESTORED.min(pause * 2);
     }
 }
 
@@ -382,7 +385,7 @@ impl Live {
         let Some((control, credentials)) = self.control.as_ref().zip(self.credentials.as_ref()) else {
             return;
         };
-        control.set_known_restore(config.known_restore());
+        control.set_known_restore(config.is_restored);
         control.set_compared(Compared::in_force(&self.started, config, &self.compared));
         let (version, mut problems) =
             (if failure.is_none() { directory.version } else { 0 }, Vec::from_iter(failure));

@@ -1,4 +1,5 @@
 //! The empty file that a restore leaves beside its data files, so that the new cluster holds the original's webhooks.
+//! A running node keeps a copy beside its configuration, which outlives the volume.
 //!
 //! Invariant: it is durable before a restored file gets its name.
 
@@ -8,8 +9,10 @@ use tigerchat_core::types::ClusterId;
 use tigerchat_runtime::disk;
 use tigerchat_runtime::error::{Failure, cannot};
 
+use crate::config::Config;
+
 /// The name has the new cluster's id, because the folder may also hold files of the original.
-pub(crate) fn path(folder: &Path, cluster: ClusterId) -> PathBuf {
+fn path(folder: &Path, cluster: ClusterId) -> PathBuf {
     folder.join(format!("restored-{cluster}"))
 }
 
@@ -17,4 +20,21 @@ pub fn write(folder: &Path, cluster: ClusterId) -> Result<(), Failure> {
     let path = path(folder, cluster);
     disk::replace_file(&path, &[]).map_err(cannot("create", &path))?;
     Ok(())
+}
+
+fn folders(config: &Config) -> [PathBuf; 2] {
+    [config.state_folder(), config.values.folder().into()]
+}
+
+pub(crate) fn exists(config: &Config) -> bool {
+    folders(config).iter().any(|folder| path(folder, config.cluster).exists())
+}
+
+/// Writes a node's missing copies. A folder may be read-only.
+pub(crate) fn keep(config: &Config) {
+    for folder in folders(config).iter().filter(|folder| !path(folder, config.cluster).exists()) {
+        if let Err(error) = write(folder, config.cluster) {
+            tracing::debug!("cannot record that the cluster was restored: {error}");
+        }
+    }
 }

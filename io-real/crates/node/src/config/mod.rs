@@ -94,7 +94,6 @@ pub struct Config {
     /// Whether a restore has made this cluster. `None` if this node has no marker, and has not learned it from other nodes.
     pub is_restored: Option<bool>,
     /// Whether the node [would have that marker](crate::control::restored::would_have_marker), as of its start.
-    /// Until it starts, a node with replicas is taken to, so that `check-config` reads the files of its webhooks.
     pub would_have_marker: bool,
     listed: Arc<Listed>,
     regions: Option<Regions>,
@@ -136,7 +135,7 @@ impl Config {
             listed: Arc::new(Listed { nodes: nodes.clone(), tenants: tenants.clone() }),
             disputed: Vec::new(),
             is_restored: None,
-            would_have_marker: node.replica.is_some(),
+            would_have_marker: false,
             cluster,
             node,
             nodes,
@@ -156,7 +155,7 @@ impl Config {
             let cause = "expected at least one node with the role \"replica\": `tigerctl config show` prints their tables";
             return Err(config.nodes[0].origin.error(ErrorCode::ConfigConflict, cause));
         }
-        config.is_restored = marker::path(&config.state_folder(), cluster).exists().then_some(true);
+        config.is_restored = marker::exists(&config).then_some(true);
         config.read_assigned()?;
         config.founders()?;
         config.check_edge()?;

@@ -108,11 +108,6 @@ impl Config {
         self.has_webhooks() && (is_held_by_default || self.values.text(MODE) == "hold")
     }
 
-    /// Whether a restore has made this cluster, as far as this node can tell.
-    pub fn known_restore(&self) -> Option<bool> {
-        self.is_restored.or(self.would_have_marker.then_some(false))
-    }
-
     /// Whether its webhooks depend on a restore of which only other nodes can know.
     pub fn must_ask_if_restored(&self) -> bool {
         self.is_restored.is_none() && self.has_webhooks() && self.holds_if_restored()
@@ -139,10 +134,16 @@ impl Config {
 
     /// The webhooks to send for all tenants, with their secrets and certificates.
     pub fn webhooks(&self) -> Result<Vec<Target>, Failure> {
-        if !self.may_send_webhooks() {
+        if self.holds_webhooks() {
             return Ok(Vec::new());
         }
 
+        // A node that waits reads the files too, so that its start reports a bad one.
+        let targets = self.webhook_targets()?;
+        Ok(if self.awaits_restore_answer() { Vec::new() } else { targets })
+    }
+
+    fn webhook_targets(&self) -> Result<Vec<Target>, Failure> {
         let all = self
             .tenants
             .iter()

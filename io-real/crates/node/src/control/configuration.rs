@@ -16,7 +16,7 @@ use tigerchat_runtime::net::tls::Credentials;
 
 use super::client::{Remote, each};
 use super::protocol::{Refusal, Request};
-use super::restored::RESTORED;
+use super::restored::{RESTORED, own_answer};
 use super::{Control, locked};
 use crate::audit::statement::SignedStatement;
 use crate::config::tenant_names::TenantNames;
@@ -105,14 +105,15 @@ impl Control {
         *locked(&self.in_force) = in_force;
     }
 
-    /// Sets what this node tells others about a restore.
+    /// Sets what this node has learned about a restore.
     pub fn set_known_restore(&self, known: Option<bool>) {
         *locked(&self.known_restore) = known;
     }
 
     pub(super) fn describe_in_force(&self) -> Result<Value, Refusal> {
         let mut in_force = json!(*locked(&self.in_force));
-        in_force[RESTORED] = (*locked(&self.known_restore)).into();
+        let known = *locked(&self.known_restore);
+        in_force[RESTORED] = known.or_else(|| own_answer(&self.current().config)).into();
 
         // The caller may connect next, so the loop must have turned since.
         self.on_loop(|_| in_force)

@@ -1,13 +1,14 @@
 //! How a node learns whether a restore has made its cluster. No restore runs on an edge-only node, on a node that is added
 //! later, or on a new volume.
 //!
-//! Invariant: a node that has started without data does not deny a restore until another node has. Nodes that are added
-//! together trust each other before the cluster trusts them. A denial is never stored, so a restart corrects a wrong one.
+//! Invariant: each denial of a restore begins at a node that has data of the cluster and no marker. A node without data knows
+//! nothing, because its volume may only be missing. A denial is never stored, so a restart corrects a wrong one.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tigerchat_core::store::superblock::Birth;
 use tigerchat_runtime::net::tls::Credentials;
 
 use super::client::{Remote, ask_others};
@@ -23,12 +24,24 @@ pub(super) const RESTORED: &str = "restored";
 /// The wait for the others after a denial, because the data may have been moved without its marker.
 const AFTER_DENIAL: Duration = Duration::from_millis(500);
 
+/// Whether a node has a replica's file that has joined its shard.
+fn has_data(config: &Config) -> bool {
+    let has_joined = |path| {
+        superblock_of(path).is_ok_and(|found| {
+            found.birth == Birth::Born && (!found.members.is_unknown() || found.members.is_mirror())
+        })
+    };
+    files::list(config).iter().any(|(path, ..)| has_joined(path))
+}
+
 /// Whether a starting node would have the marker of a restore: it has data of the cluster, or is about to begin it.
 pub fn would_have_marker(config: &Config) -> bool {
-    let has_joined = |path| {
-        superblock_of(path).is_ok_and(|found| !found.members.is_unknown() || found.members.is_mirror())
-    };
-    config.may_begin_again() || files::list(config).iter().any(|(path, ..)| has_joined(path))
+    config.may_begin_again() || has_data(config)
+}
+
+/// What a node tells others before it has learned anything from them.
+pub(super) fn own_answer(config: &Config) -> Option<bool> {
+    (config.would_have_marker && has_data(config)).then_some(false)
 }
 
 /// Asks the nodes with replicas unless the answer is known, and waits for up to `patience`. A restore leaves its marker here too.
@@ -38,10 +51,8 @@ pub fn learn_restore(config: &mut Config, credentials: Option<&Arc<Credentials>>
         config.is_restored = credentials.map_or(Some(false), |it| ask(config, it, patience));
     }
 
-    let folder = config.state_folder();
-    let lacks_marker = config.is_restored == Some(true) && !marker::path(&folder, config.cluster).exists();
-    if lacks_marker && let Err(error) = marker::write(&folder, config.cluster) {
-        tracing::debug!("the next start may ask again whether the cluster was restored: {error}");
+    if config.is_restored == Some(true) {
+        marker::keep(config);
     }
 }
 
@@ -63,7 +74,9 @@ fn ask(config: &Config, credentials: &Arc<Credentials>, patience: Duration) -> O
         }
     }
 
-    // If no node has data, none has anything of a restore.
+    // All nodes have started without data, and have since been recovered from a backup.
     let others = config.nodes.iter().filter(|node| node.replica.is_some() && node.name != config.node.name);
-    (is_denied || unaware == others.count()).then_some(false)
+    let is_first_to_know = unaware == others.count() && has_data(config);
+
+    (is_denied || is_first_to_know).then_some(false)
 }

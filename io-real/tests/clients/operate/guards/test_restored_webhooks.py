@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from accidents import Fragile
-from configured import config, edit
+from configured import config, edit, refused
 from operated import Site, tigerchat
 from receiver import Receiver
 from servers import wait_until
@@ -18,9 +18,9 @@ def receiver():
         yield receiver
 
 
-def back_up(folder, receiver, shards=0):
+def back_up(folder, receiver, shards=0, names="a"):
     """Returns the original cluster, which has stopped."""
-    with Fragile(folder / "old", shards, names="a") as old:
+    with Fragile(folder / "old", shards, names=names) as old:
         receiver.register(old["a"])
         old.start()
         wait_until("the webhook has a sender", lambda: old["a"].metric("webhook_is_sender"))
@@ -157,3 +157,54 @@ def test_nodes_that_are_added_to_an_original_cluster_send(tmp_path, receiver):
             site.ctl("node", "add", name)
 
         wait_until("the webhook has a sender", lambda: any(site[name].metric("webhook_is_sender") for name in "bc"))
+
+
+def test_an_edge_takes_no_denial_from_a_node_whose_volume_is_missing(tmp_path, receiver):
+    back_up(tmp_path, receiver, names="abc")
+    with Site(tmp_path / "copy", "abce") as copy:
+        for name in "abc":
+            restore(tmp_path, "--config", config(copy, name))
+        volume = copy["a"].folder / "data"
+        volume.rename(tmp_path / "unmounted")
+
+        receiver.register(copy["e"])
+        for name in "ae":
+            copy.spawn(name)
+            wait_until("the node has started", lambda it=copy[name]: "started" in it.log.read_text())
+        wait_until("the edge waits", lambda: "node e sends no webhooks until" in copy.ctl("status", code=1))
+
+        copy.stop("a")
+        shutil.rmtree(volume)
+        (tmp_path / "unmounted").rename(volume)
+        for name in "abc":
+            copy.spawn(name)
+        copy["e"].wait()
+        assert_held_until_chosen(copy, "e", receiver)
+
+
+@pytest.mark.parametrize("is_copy", [True, False])
+def test_a_recovery_from_a_backup_keeps_the_hold_or_its_absence(tmp_path, receiver, is_copy):
+    back_up(tmp_path, receiver)
+    with Site(tmp_path / "site", "a") as site:
+        if is_copy:
+            restore(tmp_path, "--config", config(site, "a"))
+        receiver.register(site["a"])
+        site.start().ctl("backup", "--to", tmp_path / "own")
+
+        site.stop("a")
+        shutil.rmtree(site["a"].folder / "data")
+        site.spawn("a")
+        wait_until("its files are missing", lambda: "missing" in site.ctl("status", code=1))
+        site.ctl("recover", "--from", tmp_path / "own", "--yes")
+
+        if is_copy:
+            assert_held_until_chosen(site, "a", receiver)
+        else:
+            wait_until("the webhook has a sender", lambda: site["a"].metric("webhook_is_sender"))
+
+
+def test_check_config_reads_the_secret_of_an_edge_only_node(tmp_path, receiver):
+    with Site(tmp_path / "site", "ae") as site:
+        receiver.register(site["e"])
+        (site["e"].folder / "secret").write_text("nonsense")
+        assert "18013" in refused("check-config", "--config", config(site, "e"))
