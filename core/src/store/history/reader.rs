@@ -17,7 +17,7 @@ use super::extent::Extent;
 use super::memtable::Memtable;
 use super::record::{Record, State};
 use super::run::Records;
-use super::tree::{Segment, Tree};
+use super::tree::{Segments, Tree};
 use crate::prefetch::prefetch;
 use crate::store::grid::GridShape;
 use crate::store::grid::block::{self, Block, BlockRef, Kind};
@@ -173,7 +173,7 @@ impl Page {
         blocks: &mut dyn Blocks,
         sink: &mut dyn FnMut(&Record<'_>) -> bool,
     ) -> Result<Ended, Malformed> {
-        let mut segments: SmallVec<Segment<'_>, 32> = SmallVec::new();
+        let mut segments = Segments::new();
         loop {
             let Some(seq) = self.next().filter(|_| self.left > 0) else { return Ok(Ended::Done) };
             let key = Key { room: self.room, seq };
@@ -185,10 +185,8 @@ impl Page {
             }
 
             // One search of the runs serves all blocks of the page.
-            if segments.is_empty() && self.left == 1 {
-                segments.extend(view.tree.holder(key));
-            } else if segments.is_empty() {
-                view.tree.segments(self.room, |segment| segments.push(segment));
+            if segments.is_empty() {
+                segments = view.tree.segments_between(self.room, self.lowest_wanted(), self.highest_wanted());
             }
             let begun = segments.iter().filter(|segment| segment.first <= seq);
             let segment = begun.min_by_key(|segment| Reverse(segment.first)).ok_or(Malformed)?;

@@ -11,6 +11,9 @@
 
 use alloc::vec;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
+
+use smallvec::SmallVec;
 
 use super::Key;
 use super::extent::Extent;
@@ -59,6 +62,9 @@ pub struct Segment<'a> {
     pub first: u64,
     pub until: Key,
 }
+
+/// Segments of one room.
+pub(super) type Segments<'a> = SmallVec<Segment<'a>, 32>;
 
 impl Tree {
     /// All runs, including the inputs and outputs of jobs.
@@ -118,6 +124,18 @@ impl Tree {
                 segments_of_job(job, room, &mut each);
             }
         }
+    }
+
+    /// At least the segments that hold the room's sequences `low..=high`, in no particular order. For a single message,
+    /// it does not search the runs that are older than its holder.
+    pub(super) fn segments_between(&self, room: u32, low: u64, high: u64) -> Segments<'_> {
+        let mut segments = Segments::new();
+        match low.cmp(&high) {
+            Ordering::Less => self.segments(room, |segment| segments.push(segment)),
+            Ordering::Equal => segments.extend(self.holder(Key { room, seq: low })),
+            Ordering::Greater => {}
+        }
+        segments
     }
 
     /// Each room's first sequence on disk, or `u64::MAX` if it has none. Scanning each run once is
@@ -197,8 +215,7 @@ impl Tree {
 
     /// Like [`Self::holders`], with the part of each block that has the messages.
     pub(super) fn extents(&self, room: u32, low: u64, high: u64) -> Vec<Extent> {
-        let mut segments = Vec::new();
-        self.segments(room, |segment| segments.push(segment));
+        let mut segments = self.segments_between(room, low, high);
         segments.sort_unstable_by_key(|segment| segment.first);
         let mut holders = Vec::new();
         for (at, segment) in segments.iter().enumerate() {
