@@ -328,15 +328,9 @@ impl Account {
         BASE64.encode(&new.public)
     }
 
-    /// The version is also above that of an upload that may still be in flight.
     fn upload(&mut self, cx: &mut Context<impl Crypto>, listed_version: u64, mut params: Value) {
-        let is_older_store = listed_version > self.stored.version;
-        let can_skip = listed_version + 2 * SKIPPED_VERSIONS < u64::from(LAST_VERSION);
-        let skipped = if is_older_store && can_skip { SKIPPED_VERSIONS } else { 0 };
-        let last_used = listed_version.max(self.stored.version) + skipped;
-
         self.stored.uploaded_at = cx.now;
-        self.stored.version = if listed_version == 0 { 1 } else { last_used + 1 };
+        self.stored.version = next_version(self.stored.version, listed_version);
         (params["device"], params["version"]) = (json!(cx.keys.device), json!(self.stored.version));
         cx.calls.write(Lane::Account, "device_set", params);
     }
@@ -344,5 +338,39 @@ impl Account {
     /// The caller has read all rooms, so no Welcome waits for these keys.
     pub(crate) fn delete_old_packages(&self, cx: &mut Context<impl Crypto>) {
         cx.packages.remove_all(&|it| it.rotation < self.stored.kept_from);
+    }
+}
+
+/// The version of the next upload, from the store's and the server's. It is also above that of an upload that may still
+/// be in flight.
+fn next_version(stored: u64, listed: u64) -> u64 {
+    if listed == 0 {
+        return 1;
+    }
+
+    let is_older_store = listed > stored;
+    let can_skip = listed + 2 * SKIPPED_VERSIONS < u64::from(LAST_VERSION);
+    let skipped = if is_older_store && can_skip { SKIPPED_VERSIONS } else { 0 };
+    listed.max(stored) + skipped + 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_older_store_skips_versions() {
+        assert_eq!(next_version(7, 0), 1);
+        assert_eq!(next_version(7, 6), 8);
+        assert_eq!(next_version(7, 7), 8);
+        assert_eq!(next_version(7, 8), 9 + SKIPPED_VERSIONS);
+    }
+
+    #[test]
+    fn a_skip_never_reaches_the_version_of_a_removed_device() {
+        let last = u64::from(LAST_VERSION);
+        for listed in last - 4 * SKIPPED_VERSIONS..last - 1 {
+            assert!((listed + 1..last).contains(&next_version(1, listed)), "{listed}");
+        }
     }
 }
