@@ -462,23 +462,36 @@ fn intervals_of_run(level: usize, fan_out: usize) -> u64 {
 impl Level {
     /// This level's newest segment that starts at or before the key.
     fn holder(&self, key: Key) -> Option<Segment<'_>> {
-        let mut best = self.runs.iter().rev().find_map(|run| {
-            let first = run.first_of(key.room).filter(|first| *first <= key.seq)?;
-            Some(Segment { run, first, until: Key::END })
-        });
+        let best = newest_holder(self.runs.iter(), key);
 
         // A merge has the level's oldest runs, but a sweep can have any.
-        if let Some(job) = &self.job
-            && (best.is_none() || job.purpose != Purpose::Merge)
-        {
-            segments_of_job(job, key.room, &mut |segment| {
-                if segment.first <= key.seq && best.is_none_or(|best| best.first < segment.first) {
-                    best = Some(segment);
-                }
-            });
-        }
-        best
+        let job = self.job.as_ref().filter(|job| best.is_none() || job.purpose != Purpose::Merge);
+        let in_job = job.and_then(|job| holder_in_job(job, key));
+        in_job.into_iter().chain(best).max_by_key(|segment| segment.first)
     }
+}
+
+/// The newest segment that starts at or before the key. The oldest run comes first.
+fn newest_holder<'a>(runs: impl DoubleEndedIterator<Item = &'a Run>, key: Key) -> Option<Segment<'a>> {
+    runs.rev().find_map(|run| {
+        let first = run.first_of(key.room).filter(|first| *first <= key.seq)?;
+        Some(Segment { run, first, until: Key::END })
+    })
+}
+
+/// A job's newest segment that starts at or before the key.
+fn holder_in_job(job: &Job, key: Key) -> Option<Segment<'_>> {
+    if key.room > job.position.room {
+        return newest_holder(job.inputs.iter().map(|input| &input.run), key);
+    }
+
+    let mut best: Option<Segment<'_>> = None;
+    segments_of_job(job, key.room, &mut |segment| {
+        if segment.first <= key.seq && best.is_none_or(|best| best.first < segment.first) {
+            best = Some(segment);
+        }
+    });
+    best
 }
 
 impl Input {
