@@ -466,3 +466,8 @@ fn a_writer_to_a_room_that_was_created_again_resumes_from_a_position_in_the_lost
 fn an_unused_shard_gets_no_replay_from_its_second_founding() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_069_027_060).unwrap()), None);
 }
+
+#[test]
+fn an_erasure_after_a_fork_spares_a_refused_reaction_to_the_lost_message() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_071_003_940).unwrap()), None);
+}

@@ -16,7 +16,6 @@ use crate::links::mappings::Mapping;
 use crate::matrix::event::Event;
 use crate::output::{Direction, Report};
 use crate::owed::redactions;
-use crate::store::{Table, ordered};
 
 /// The most pages of history that are searched for a change of the rules.
 const PAGES_MAX: usize = 20;
@@ -65,14 +64,9 @@ pub(super) async fn give_up(cx: &Context, event: &Event, parent: Option<u64>, fa
     Ok(())
 }
 
-/// By event, the edits and reactions of a message that are only in Matrix. Its erasure redacts them too.
-pub(crate) fn uncarried(cx: &Context, parent: u64) -> Table<'_, Mapping> {
-    cx.table(&format!("uncarried/{}", ordered(parent)))
-}
-
 pub(crate) fn keep_with_message(cx: &Context, event: &Event, parent: u64) {
     let mapping = Mapping { room: cx.index_of(event), sender: event.sender.clone(), ..Mapping::default() };
-    uncarried(cx, parent).put(&event.id, &mapping);
+    cx.uncarried(parent).put(&event.id, &mapping);
 }
 
 /// The log no longer tells which rules held before now.

@@ -180,6 +180,11 @@ impl Context {
         rows.into_iter().map(|it| it.1).collect()
     }
 
+    /// By event, the edits and reactions of a message that are only in Matrix. Its erasure redacts them too.
+    pub(crate) fn uncarried(&self, parent: u64) -> Table<'_, Mapping> {
+        self.table(&format!("uncarried/{}", ordered(parent)))
+    }
+
     /// Notes that an entry's event is redacted, or with `is_redacted` false only that a reaction has been taken back.
     pub(crate) fn retire(&self, seq: u64, is_redacted: bool) {
         let Some(mut mapping) = self.mapping(seq) else { return };
@@ -195,6 +200,12 @@ impl Context {
         self.entries().delete(&ordered(seq));
         mapping.events().for_each(|event| self.table::<u64>("events").delete(event));
         self.table::<u64>("children").delete(&pair(mapping.parent, seq));
+
+        // After a fork, another message gets this sequence number.
+        let uncarried = self.uncarried(seq);
+        while let Some((event, _)) = uncarried.first() {
+            uncarried.delete(&event);
+        }
     }
 
     pub(crate) fn has_seen(&self, event: &str) -> bool {

@@ -11,7 +11,6 @@ use serde_json::json;
 use super::titles;
 use crate::chat::{Entry, MESSAGE, Page, REACTION, SETTINGS, number_in, unless_denied};
 use crate::failure::Result;
-use crate::inbound::refusals;
 use crate::links::Context;
 use crate::links::mappings::{Mapping, reaction_of};
 use crate::owed::{files, gaps, redactions};
@@ -68,7 +67,7 @@ pub(super) async fn redact_event(cx: &Context, mapping: &Mapping, event: &str) -
 }
 
 pub(crate) async fn redact_uncarried(cx: &Context, seq: u64) -> Result {
-    let uncarried = refusals::uncarried(cx, seq);
+    let uncarried = cx.uncarried(seq);
     while let Some((event, mapping)) = uncarried.first() {
         redact_event(cx, &mapping, &event).await?;
         uncarried.delete(&event);

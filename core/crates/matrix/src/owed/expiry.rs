@@ -105,6 +105,9 @@ pub(super) async fn redact(cx: &Context, seq: u64) -> Result {
             erasures::redact(cx, child).await?;
         }
     }
+    if cx.record().is_created {
+        erasures::redact_uncarried(cx, seq).await?;
+    }
     erasures::redact(cx, seq).await
 }
 

@@ -34,6 +34,11 @@ pub(super) fn earlier_entries_expire(script: &mut Script, _: &mut dyn Network) -
     script.run.backend.logs[LOBBY].len() > 20
 }
 
+pub(super) fn the_link_redacts_what_expires(script: &mut Script, _: &mut dyn Network) -> bool {
+    script.run.redact_expired(LOBBY);
+    true
+}
+
 pub(super) fn the_rebuild_has_ended(script: &mut Script, _: &mut dyn Network) -> bool {
     script.run.host.link_records().values().any(|it| it["recovery"]["expired_until"].as_u64() > Some(0))
 }

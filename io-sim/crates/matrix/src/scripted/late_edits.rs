@@ -1,15 +1,17 @@
-//! An edit that federation delays until its message has been erased, and until the bridge has an older database.
+//! Edits that arrive after their message has been erased or has expired.
 
 use io_sim::application::{Application, Network, OlderStore};
 use serde_json::json;
 
-use super::expired::{another_event_arrives, earlier_entries_expire, the_rebuild_has_ended};
+use super::expired::{
+    another_event_arrives, earlier_entries_expire, the_link_redacts_what_expires, the_rebuild_has_ended,
+};
 use super::gaps::{hide, the_gap_can_be_filled};
 use super::{
     SENDER, Script, Step, check, last_message_has_crossed, sender_joins_and_writes, sender_writes,
     the_database_is_lost,
 };
-use crate::homeserver::rooms::Event;
+use crate::homeserver::rooms::{Event, MESSAGE};
 use crate::ledger::LOBBY;
 
 /// After these, the copy of the database knows of the erasure, and the cluster no longer does.
@@ -105,4 +107,34 @@ fn it_is_redacted_if_a_transaction_announces_it_after_the_rebuild() {
         another_event_arrives,
     ];
     check(|seed, _| begin(seed, STEPS));
+}
+
+#[test]
+fn a_refused_edit_is_redacted_with_its_expired_message() {
+    fn the_sender_edits(script: &mut Script, _: &mut dyn Network) -> bool {
+        let message = script.last_event_of_sender().id.clone();
+        let edit = edit_of(script, &message);
+        script.run.homeserver.rooms.store(edit);
+        true
+    }
+
+    fn the_edit_is_refused(script: &mut Script, _: &mut dyn Network) -> bool {
+        script.run.host.rows_of_links().iter().any(|it| it.contains("/uncarried/"))
+    }
+
+    fn both_are_redacted(script: &mut Script, _: &mut dyn Network) -> bool {
+        let events = &script.run.homeserver.rooms.events;
+        !events.iter().any(|it| it.sender == SENDER && it.kind == MESSAGE && it.is_visible())
+    }
+
+    const STEPS: &[Step] = &[
+        sender_joins_and_writes,
+        last_message_has_crossed,
+        earlier_entries_expire,
+        the_sender_edits,
+        the_edit_is_refused,
+        the_link_redacts_what_expires,
+        both_are_redacted,
+    ];
+    check(|seed, _| Box::new(Script::matching(seed, STEPS, |it| !it.adopts && it.ledger.has_retention)));
 }

@@ -49,10 +49,12 @@ impl Script {
     }
 
     fn with_retention(seed: u64, steps: &'static [Step], has_retention: bool) -> Self {
+        Self::matching(seed, steps, |it| it.adopts && it.ledger.has_retention == has_retention)
+    }
+
+    fn matching(seed: u64, steps: &'static [Step], is_suitable: impl Fn(&Scenario) -> bool) -> Self {
         let mut runs = (0..).map(|offset| Scenario::new(seed ^ offset, &BTreeSet::new()));
-        let run = runs
-            .find(|it| it.adopts && it.ledger.has_retention == has_retention)
-            .expect("there are many seeds");
+        let run = runs.find(is_suitable).expect("there are many seeds");
         Self { run, backup: None, steps, step_began_at: 0 }
     }
 

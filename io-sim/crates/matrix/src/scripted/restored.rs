@@ -4,7 +4,7 @@ use io_sim::application::{Application, Network, OlderStore, number};
 use serde_json::{Value, json};
 
 use super::endings::the_room_is_deleted;
-use super::expired::{earlier_entries_expire, the_sender_is_deleted};
+use super::expired::{earlier_entries_expire, the_link_redacts_what_expires, the_sender_is_deleted};
 use super::gaps::{searches_time_out, the_gap_can_be_filled};
 use super::{
     SENDER, Script, Step, a_kick_needs_the_level, check, last_message_has_crossed, sender_joins_and_writes,
@@ -323,11 +323,6 @@ fn all_files_of_a_returned_message_stay() {
 
 #[test]
 fn all_returned_events_of_expired_entries_are_redacted_if_the_link_redacts_those() {
-    fn the_link_redacts_what_expires(script: &mut Script, _: &mut dyn Network) -> bool {
-        script.run.redact_expired(LOBBY);
-        true
-    }
-
     fn they_are_redacted(script: &mut Script, _: &mut dyn Network) -> bool {
         !events_of_ghosts(script).take(3).any(Event::is_visible)
     }
