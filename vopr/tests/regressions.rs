@@ -471,3 +471,8 @@ fn an_unused_shard_gets_no_replay_from_its_second_founding() {
 fn an_erasure_after_a_fork_spares_a_refused_reaction_to_the_lost_message() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_071_003_940).unwrap()), None);
 }
+
+#[test]
+fn a_replica_remembers_a_lost_write_whose_witnesses_a_view_has_truncated() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_071_010_090).unwrap()), None);
+}

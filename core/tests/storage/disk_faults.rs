@@ -334,11 +334,28 @@ fn h24_an_uncertain_replica_that_alone_entered_a_newer_view_rejoins() {
 #[test]
 fn h32_a_lost_write_past_an_uncertain_head_is_not_voted_away() {
     for has_truncated_entry in [false, true] {
-        a_write_is_lost_past_the_head(has_truncated_entry);
+        assert_the_lost_write_survives(a_write_is_lost_past_the_head(has_truncated_entry));
     }
 }
 
-fn a_write_is_lost_past_the_head(has_truncated_entry: bool) {
+/// 1 restarts before it has fetched the entry. The later entries that witnessed it are gone, as after a truncation.
+#[test]
+fn h32_a_lost_write_is_still_known_after_a_new_view_and_a_restart() {
+    let mut cluster = a_write_is_lost_past_the_head(false);
+    let head = cluster.view(1).op;
+
+    cluster.crash(1);
+    for op in [head - 1, head] {
+        let slot = slot_at(&cluster, op);
+        cluster.io[1].disk[slot].fill(0);
+    }
+    cluster.start(1);
+
+    assert_the_lost_write_survives(cluster);
+}
+
+/// Ends once 0 has told both backups where the log ends, and has crashed.
+fn a_write_is_lost_past_the_head(has_truncated_entry: bool) -> Cluster {
     let mut cluster = ready(3, 7);
     // Create an earlier view, ending with 0 as primary again.
     for target in [1, 2, 0] {
@@ -376,6 +393,10 @@ fn a_write_is_lost_past_the_head(has_truncated_entry: bool) {
     }
     cluster.crash(0);
     cluster.lost.clear();
+    cluster
+}
+
+fn assert_the_lost_write_survives(mut cluster: Cluster) {
     cluster.pass(LONG);
     assert_eq!(cluster.primary(), None, "1 had what 2 lacks, and can't show it");
     cluster.start(0);

@@ -409,6 +409,19 @@ impl Journal {
         }
         op
     }
+
+    /// The highest op up to which this replica may have held the log. It includes faulty entries, because the entries that
+    /// have shown their loss may not be in this log (H32).
+    ///
+    /// Acknowledgements cover a prefix, so nothing counts beyond an entry that was never here.
+    pub(in crate::vsr) fn witness(&self) -> u64 {
+        let state = |op: u64| self.get(op).map(Slot::state);
+        let may_have_held = |op: &u64| *op < self.low || state(*op) != Some(SlotState::Dirty);
+
+        let held = (self.base + 1..=self.head).take_while(may_have_held);
+        let last_faulty = held.filter(|op| state(*op) == Some(SlotState::Faulty)).last();
+        self.durable_through(last_faulty.unwrap_or(self.base))
+    }
 }
 
 #[cfg(test)]
@@ -441,6 +454,21 @@ mod tests {
         let suffix: Vec<EntryHeader> = log[low..].iter().rev().copied().collect();
         journal.install(&suffix, 0);
         journal
+    }
+
+    #[test]
+    fn a_witness_covers_faulty_entries_up_to_the_first_that_was_never_here() {
+        let log = log(8);
+        let mut journal = knows_above(&log, 3);
+        assert_eq!(journal.witness(), 0);
+
+        journal.place_mut(3).faulty = true;
+        journal.place_mut(4).durable = Some(log[4].digest());
+        journal.place_mut(6).faulty = true;
+        assert_eq!(journal.witness(), 4);
+
+        journal.place_mut(5).faulty = true;
+        assert_eq!(journal.witness(), 6);
     }
 
     #[test]

@@ -361,7 +361,7 @@ impl<M: Machine> Replica<M> {
         let view = self.view;
         let suffix = self.journal.suffix(SUFFIX_MAX);
         let commit = self.commit_max;
-        let witness = self.journal.durable_through(self.journal.base);
+        let witness = self.journal.witness();
         self.superblock.change(|superblock| {
             superblock.view = view;
             superblock.log_view = view;
