@@ -181,7 +181,41 @@ fn assert_waits_for_message_2(cluster: Cluster) {
     assert!(cluster.state(0) == cluster.state(1) && cluster.state(0) == cluster.state(2));
 }
 
-/// The same, but replica 2 never learned what replica 1 had. It knows only that message 2 was committed.
+/// The same, but 0 starts another view first, and crashes before the others have fetched message 2.
+#[test]
+fn h23_a_rolled_back_disk_cannot_vote_away_committed_ops_of_a_new_view() {
+    let (mut cluster, older) = with_message_2_on_0_and_1();
+    cluster.cut = links(0, 2).to_vec();
+    cluster.lost = vec![Command::RequestPrepare, Command::Prepare];
+    cluster.pass(MOMENT);
+    let head = cluster.view(1).op;
+
+    cluster.crash(0);
+    cluster.roll_back(1, older);
+    cluster.cut.clear();
+    cluster.start(0);
+
+    let is_told = |cluster: &Cluster, at| cluster.view(at).log_view > 0 && cluster.view(at).op >= head;
+    let mut waits = 10_000;
+    while !(is_told(&cluster, 1) && is_told(&cluster, 2)) {
+        waits -= 1;
+        assert!(waits > 0, "0 starts a view");
+        cluster.pass(Duration::from_millis(1));
+    }
+
+    cluster.crash(0);
+    restart(&mut cluster, 1);
+    cluster.lost.clear();
+    cluster.pass(LONG);
+    assert_eq!(cluster.primary(), None, "nobody may lead without message 2");
+
+    cluster.start(0);
+    cluster.pass(LONG);
+    cluster.register();
+    publish(&mut cluster, 3);
+}
+
+/// Like the first of these, but replica 2 never learned what replica 1 had. It knows only that message 2 was committed.
 #[test]
 fn h23_no_view_starts_with_a_log_that_lacks_committed_ops() {
     let (mut cluster, older) = with_message_2_on_0_and_1();

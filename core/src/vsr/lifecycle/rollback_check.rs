@@ -25,6 +25,7 @@ use crate::shard::membership::{ByMember, Members};
 use crate::store::superblock::Superblock;
 use crate::types::{Instant, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
+use crate::vsr::log::journal::SlotState;
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::vsr::transitions::stages;
 use crate::vsr::view::do_view_change::DoViewChange;
@@ -358,6 +359,17 @@ impl<M: Machine> Replica<M> {
         let other = chosen.iter().rfind(is_other).map(|header| header.op.get() - 1);
         let shared = other.unwrap_or_else(|| chosen[0].op.get());
         self.rollback_check.ours_through = self.rollback_check.ours_through.min(shared);
+    }
+
+    /// Marks the entries that peers say this replica once had as faulty, if it lacks them. Their report is about our
+    /// current log view, so it would be forgotten when the journal's log is adopted for a later one.
+    pub(in crate::vsr) fn mark_former_entries_lost(&mut self) {
+        let former_head = self.rollback_check.former_head(self.superblock.durable().log_view);
+        for op in self.journal.base + 1..=former_head.min(self.journal.head) {
+            if let Some(slot) = self.journal.get_mut(op) {
+                slot.faulty |= slot.state() == SlotState::Dirty;
+            }
+        }
     }
 
     /// Exits, because peers remember state that this file does not have.

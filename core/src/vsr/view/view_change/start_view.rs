@@ -102,7 +102,9 @@ impl<M: Machine> Replica<M> {
 
         self.end_view();
         self.view = view;
+        self.note_replaced_by(view, &headers);
         self.install_suffix(&headers);
+        self.mark_former_entries_lost();
         self.commit_max = self.commit_max.max(frame.header.commit.get().min(head));
         self.set_view_change_timer();
         self.adopt_log(effects);
