@@ -476,3 +476,8 @@ fn an_erasure_after_a_fork_spares_a_refused_reaction_to_the_lost_message() {
 fn a_replica_remembers_a_lost_write_whose_witnesses_a_view_has_truncated() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_071_010_090).unwrap()), None);
 }
+
+#[test]
+fn a_later_plan_may_repeat_a_ban_whose_reversal_has_expired() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_071_012_075).unwrap()), None);
+}

@@ -16,6 +16,7 @@ use crate::wire::people::repair::member_body;
 use crate::wire::rooms::{Change, Role};
 
 const SECOND: u64 = 1_000_000_000;
+const MAY_BE_REVERSED: &str = "a later change of this member may have expired";
 
 /// A user in a room.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -54,10 +55,12 @@ impl Planner<'_> {
             self.judge_role(case, wanted)?
         };
 
-        if matches!(verdict, Verdict::Repeat { .. }) {
-            self.planned.insert(member, planned);
+        if !matches!(verdict, Verdict::Repeat { .. }) {
+            return Ok(verdict);
         }
-        Ok(verdict)
+
+        self.planned.insert(member, planned);
+        Ok(if self.newer(case)?.is_partial { verdict.with_note(MAY_BE_REVERSED) } else { verdict })
     }
 
     fn judge_role(&mut self, case: Case<'_>, wanted: Role) -> Result<Verdict, Unreadable> {

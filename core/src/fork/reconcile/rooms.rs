@@ -46,6 +46,8 @@ pub(super) struct Newer {
     pub(super) decisions: Vec<Decision>,
     /// The ids and sequences of a global room's entries. Some may be lost ones that a peer has returned.
     ids: Vec<([u8; 16], u64)>,
+    /// Retention may have removed some of it.
+    pub(super) is_partial: bool,
 }
 
 pub(super) struct Decision {
@@ -187,8 +189,9 @@ impl Planner<'_> {
             return Ok(self.newer.insert(newer));
         }
 
-        let mut newer = Newer::default();
         let shared = self.last_where(case, &|entry| entry.op <= case.fork.op)?;
+        let is_partial = (1..case.now.first.get()).contains(&shared);
+        let mut newer = Newer { is_partial, ..Newer::default() };
         self.visit(case, shared + 1, case.now.head.get(), &mut |_, entry| {
             let id = entry.origin.map(|(it, _)| it.id.to_bytes());
             newer.ids.extend(id.map(|id| (id, entry.seq)));

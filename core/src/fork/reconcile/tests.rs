@@ -2,6 +2,7 @@
 
 mod blocks;
 mod files;
+mod members;
 
 use super::*;
 use crate::chat::Chat;

@@ -233,7 +233,7 @@ impl Auditor {
                 }
             }
             Seen::Answered(call, Answer { outcome: Ok(result), .. }) if call.client == OPERATOR => {
-                repeats::check_cause(&self.losses, call, result)?;
+                repeats::check_cause(&self.losses, self.shards.latest(), call, result)?;
             }
             Seen::Answered(call, Answer { outcome: Ok(_), .. }) | Seen::Executed(call, _) => {
                 require!(

@@ -67,8 +67,8 @@ fn is_by_another_client(entry: &Entry) -> bool {
 }
 
 /// Checks that a repeated change has a cause, and reaches only what existed at the fork.
-pub(crate) fn check_cause(losses: &[Loss], call: &Call, result: &Value) -> Verdict {
-    let has_cause = losses.iter().any(|loss| loss.explains(call, result.number("epoch")));
+pub(crate) fn check_cause(losses: &[Loss], now: &State, call: &Call, result: &Value) -> Verdict {
+    let has_cause = losses.iter().any(|loss| loss.explains(now, call, result.number("epoch")));
     require!(has_cause, "the operator has repeated what was not lost, or was decided since: {call}");
     Ok(())
 }
@@ -81,7 +81,7 @@ impl Loss {
             || (call.method == "revoke" && self.last().revoked.contains_key(call.text("user")))
     }
 
-    fn explains(&self, call: &Call, epoch: u64) -> bool {
+    fn explains(&self, now: &State, call: &Call, epoch: u64) -> bool {
         let name = call.room();
         let user = call.text("user");
         if self.is_uncertain(name) {
@@ -110,11 +110,11 @@ impl Loss {
                 .any(|room| removed_by(call).all(|id| room.uploads.get(id).is_some_and(|it| it.is_removed))),
             "room_update" => lost.any(|room| room.settings != kept.settings),
             _ if call.gives("muted") => {
-                !self.was_decided_again(call, kept, "muted")
+                !self.was_decided_again(now, call, kept, "muted")
                     && lost.map(|room| room.standing(user)).any(|it| it.muted_until > 0 || it.stays_reader)
             }
             _ => {
-                !self.was_decided_again(call, kept, "role")
+                !self.was_decided_again(now, call, kept, "role")
                     && lost.any(|room| room.standing(user).role.name() == call.text("role"))
             }
         }
@@ -135,11 +135,12 @@ impl Loss {
         entries.any(|it| it.kind == ERASURE && it.author != call.user() && it.body["erased"] == seq)
     }
 
-    /// Whether the operator's plan could see that somebody else had set the field since the fork.
-    fn was_decided_again(&self, call: &Call, kept: &Room, field: &str) -> bool {
+    /// Whether each of the operator's plans could see that somebody else had set the field since the fork.
+    fn was_decided_again(&self, now: &State, call: &Call, kept: &Room, field: &str) -> bool {
+        let expired = same_room(now, call.room(), kept.epoch).map_or(0, |room| room.removed.1);
         let room = self.witness.as_ref().and_then(|it| same_room(&it.before_plan, call.room(), kept.epoch));
         room.filter(|room| room.removed.1 == 0).is_some_and(|room| {
-            decisions(room, kept.head(), call.text("user"), field)
+            decisions(room, kept.head().max(expired), call.text("user"), field)
                 .any(|entry| is_by_another_client(entry) && !room.erased.contains(&entry.seq))
         })
     }
