@@ -25,7 +25,6 @@ use crate::shard::membership::{ByMember, Members};
 use crate::store::superblock::Superblock;
 use crate::types::{Instant, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::log::journal::SlotState;
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::vsr::transitions::stages;
 use crate::vsr::view::do_view_change::DoViewChange;
@@ -68,6 +67,8 @@ pub(in crate::vsr) struct RollbackCheck {
     former_head: (u64, u64),
     /// Beyond this op, that log was replaced by the log of a newer view.
     ours_through: u64,
+    /// The op up to which the disk had that log when the check began.
+    found_head: u64,
 }
 
 #[derive(Debug)]
@@ -143,7 +144,7 @@ impl PeerReport {
 impl RollbackCheck {
     pub(in crate::vsr) fn new(members: &Members) -> Self {
         let reports = ByMember::new(members.voters(), &PeerReport::default());
-        Self { reports, poll: None, former_head: (0, 0), ours_through: u64::MAX }
+        Self { reports, poll: None, former_head: (0, 0), ours_through: u64::MAX, found_head: 0 }
     }
 
     pub(in crate::vsr) fn reshape(&mut self, members: &Members, me: ReplicaId) {
@@ -190,6 +191,7 @@ impl<M: Machine> Replica<M> {
         let (answered, asked_back) = (ByMember::new(others(), &false), ByMember::new(others(), &0));
         let (stage, since) = (Stage::AllVoters, self.now.mono);
         (self.rollback_check.former_head, self.rollback_check.ours_through) = (found.log, ours_through);
+        self.rollback_check.found_head = self.journal.durable_through(self.journal.base);
         self.rollback_check.poll = Some(Poll { stage, since, starts, found, answered, asked_back });
         self.timers.set(Timer::Recall, self.deadline_in(self.timeouts.heartbeat));
     }
@@ -338,9 +340,17 @@ impl<M: Machine> Replica<M> {
         if log_view != self.rollback_check.former_head.0 {
             return;
         }
+        let is_news = op > self.rollback_check.former_head.1;
         self.rollback_check.former_head.1 = self.rollback_check.former_head.1.max(op);
         if self.rollback_check.former_head(log_view) > self.journal.head {
             self.mark(Mark::RecallShort);
+        }
+
+        if is_news && self.superblock.wanted().log_view > log_view {
+            self.mark_former_entries_lost();
+            if self.status == Status::Normal {
+                self.witness_lost_entries();
+            }
         }
     }
 
@@ -361,15 +371,12 @@ impl<M: Machine> Replica<M> {
         self.rollback_check.ours_through = self.rollback_check.ours_through.min(shared);
     }
 
-    /// Marks the entries that peers say this replica once had as faulty, if it lacks them. Their report is about our
-    /// current log view, so it would be forgotten when the journal's log is adopted for a later one.
+    /// Marks the entries that peers say this replica once had as faulty, if it lacks them. Their report is about one log
+    /// view, but the entries may be in the log of any later one.
     pub(in crate::vsr) fn mark_former_entries_lost(&mut self) {
-        let former_head = self.rollback_check.former_head(self.superblock.durable().log_view);
-        for op in self.journal.base + 1..=former_head.min(self.journal.head) {
-            if let Some(slot) = self.journal.get_mut(op) {
-                slot.faulty |= slot.state() == SlotState::Dirty;
-            }
-        }
+        let check = &self.rollback_check;
+        let former_head = check.former_head(check.former_head.0);
+        self.journal.mark_lost(check.found_head + 1..=former_head);
     }
 
     /// Exits, because peers remember state that this file does not have.

@@ -10,6 +10,7 @@
 //! `docs/internals/vsr/README.md`.
 
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 use crate::pool::SharedBuffer;
 use crate::store::layout::Layout;
@@ -290,6 +291,8 @@ impl Journal {
         }
         slot.header = Some(header);
         slot.digest = Some(digest);
+        // An intact entry counts as lost while its header is unknown.
+        slot.faulty &= slot.durable != Some(digest);
     }
 
     /// Links a header below the lowest known one. Returns false unless it is the parent and has a slot.
@@ -377,6 +380,12 @@ impl Journal {
     pub(in crate::vsr) fn restart_at(&mut self, root: &EntryHeader) {
         let op = root.op.get();
         let digest = root.digest();
+
+        // Nothing that the checkpoint covers is lost, and later ops must not inherit that mark from an intact slot.
+        let covered = self.base + 1..=op;
+        for slot in self.slots.iter_mut().filter(|slot| covered.contains(&slot.op)) {
+            slot.faulty &= slot.durable.is_none();
+        }
         self.base = op;
 
         let continues = if op >= self.low {
@@ -410,17 +419,28 @@ impl Journal {
         op
     }
 
-    /// The highest op up to which this replica may have held the log. It includes faulty entries, because the entries that
-    /// have shown their loss may not be in this log (H32).
-    ///
-    /// Acknowledgements cover a prefix, so nothing counts beyond an entry that was never here.
-    pub(in crate::vsr) fn witness(&self) -> u64 {
+    /// The last faulty op that this replica may have acknowledged. Acknowledgements cover a prefix, so nothing counts
+    /// beyond an entry that was never here.
+    pub(in crate::vsr) fn last_lost(&self) -> Option<u64> {
         let state = |op: u64| self.get(op).map(Slot::state);
         let may_have_held = |op: &u64| *op < self.low || state(*op) != Some(SlotState::Dirty);
 
         let held = (self.base + 1..=self.head).take_while(may_have_held);
-        let last_faulty = held.filter(|op| state(*op) == Some(SlotState::Faulty)).last();
-        self.durable_through(last_faulty.unwrap_or(self.base))
+        held.filter(|op| state(*op) == Some(SlotState::Faulty)).last()
+    }
+
+    /// The highest op up to which this replica may have held the log. It includes faulty entries, because the entries that
+    /// have shown their loss may not be in this log (H32).
+    pub(in crate::vsr) fn witness(&self) -> u64 {
+        self.durable_through(self.last_lost().unwrap_or(self.base))
+    }
+
+    /// Marks those of the log's ops above the checkpoint as faulty that are in this range and not known to be durable.
+    pub(in crate::vsr) fn mark_lost(&mut self, ops: RangeInclusive<u64>) {
+        for op in (self.base + 1).max(*ops.start())..=self.head.min(*ops.end()) {
+            let slot = self.place_mut(op);
+            slot.faulty |= slot.state() != SlotState::Clean;
+        }
     }
 }
 
@@ -469,6 +489,23 @@ mod tests {
 
         journal.place_mut(5).faulty = true;
         assert_eq!(journal.witness(), 6);
+    }
+
+    #[test]
+    fn an_intact_slot_is_not_faulty_once_its_entry_is_linked_or_in_a_checkpoint() {
+        let log = log(8);
+        let mut journal = knows_above(&log, 5);
+        journal.mark_lost(1..=4);
+        for op in 2..=4 {
+            journal.place_mut(op).durable = Some(log[op as usize].digest());
+        }
+        let faulty = |journal: &Journal| Vec::from_iter((1..=8).filter(|op| journal.at(*op).faulty));
+
+        assert!(journal.extend_down(log[4]));
+        assert_eq!(faulty(&journal), [1, 2, 3]);
+
+        journal.restart_at(&log[2]);
+        assert_eq!(faulty(&journal), [1, 3]);
     }
 
     #[test]

@@ -29,6 +29,40 @@ fn h23_ops_that_peers_remember_are_never_nacked() {
     assert_eq!((headers[0].op.get(), nack), (3, 0b001));
 }
 
+/// Adopts the log of `view` from a `start_view` that has only the header of op 4.
+fn adopt_unlinked_log(one: &mut One, view: u64) {
+    one.on_start_view(IDS[view as usize % 3], &views::start_view(one, view, 4), &mut vec![]);
+    flush_superblock(one);
+    one.view_change_settled(&mut vec![]);
+    assert_eq!((one.status, one.log_view), (Status::Normal, view));
+}
+
+#[test]
+fn h23_remembered_ops_below_a_new_views_suffix_stay_witnessed() {
+    let mut one = after_rollback_check(4);
+    adopt_unlinked_log(&mut one, 1);
+    assert_eq!(one.superblock.durable().witness, 4);
+
+    for header in headers(&one, 3)[1..].iter().rev() {
+        assert!(one.journal.extend_down(*header));
+    }
+    adopt_unlinked_log(&mut one, 3);
+    assert_eq!(one.superblock.durable().witness, 4);
+}
+
+#[test]
+fn h23_an_answer_that_arrives_after_a_new_view_is_witnessed() {
+    let mut one = after_rollback_check(0);
+    adopt_unlinked_log(&mut one, 1);
+    assert_eq!(one.superblock.durable().witness, 0);
+
+    let mut pong = one.frame(Command::Pong);
+    pong.payload = Some(message(&one, &[0, 0, 0, 4, 0].map(u64::to_le_bytes)));
+    assert!(one.on_rollback_report(IDS[0], &pong, None, &mut Effects::new()));
+    flush_superblock(&mut one);
+    assert_eq!(one.superblock.durable().witness, 4);
+}
+
 #[test]
 fn h23_remembered_ops_are_dropped_only_for_a_newer_log() {
     for (log_view, left) in [(0, 5), (1, 2)] {

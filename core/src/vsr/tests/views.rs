@@ -42,7 +42,7 @@ fn receive_log(one: &mut One, head: u64, commit: u64, present: bool) {
     one.on_do_view_change(IDS[2], &frame, &mut vec![]);
 }
 
-fn start_view(one: &One, view: u64, head: u64) -> Frame {
+pub(super) fn start_view(one: &One, view: u64, head: u64) -> Frame {
     showing(one, &headers(one, head)[head as usize..], true, frame!(one, StartView, view = view))
 }
 
@@ -333,6 +333,18 @@ fn h10_a_view_begins_when_its_log_is_durable_and_the_superblock_names_it() {
     assert_eq!((named.suffix_head(), named.witness, named.commit, one.log_view), (4, 4, 1, 4));
     assert_eq!(IDS.map(|id| one.progress.of(id).unwrap().op), [0, 4, 0], "nothing of an older view counts");
     assert!(one.reconfiguration.is_unread(4) && timer(&one, Timer::Resend).is_some());
+}
+
+#[test]
+fn h32_a_lost_entry_is_witnessed_before_a_view_change_can_overwrite_later_ones() {
+    let mut one = replica(1);
+    know_log(&mut one, 3);
+    make_durable(&mut one, 1);
+    one.journal.mark_lost(2..=2);
+
+    leave_view(&mut one);
+    flush_superblock(&mut one);
+    assert_eq!(one.superblock.durable().witness, 2);
 }
 
 #[test]

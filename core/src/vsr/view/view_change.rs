@@ -206,8 +206,17 @@ impl<M: Machine> Replica<M> {
         self.view = view;
         self.view_change.rounds += 1;
         self.superblock.change(|superblock| superblock.view = view);
+        // As the next primary, this replica may overwrite the entries that witness a loss before it adopts a log.
+        self.witness_lost_entries();
         self.set_view_change_timer();
         self.debug_assert_transition();
+    }
+
+    /// Records in the superblock that the log has faulty entries, so that a restart cannot forget it (H32).
+    pub(in crate::vsr) fn witness_lost_entries(&mut self) {
+        if let Some(lost) = self.journal.last_lost().filter(|op| *op > self.superblock.wanted().witness) {
+            self.superblock.change(|superblock| superblock.witness = lost);
+        }
     }
 
     /// Checks what holds whenever this replica has entered a view change or completed one.
