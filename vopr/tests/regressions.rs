@@ -481,3 +481,8 @@ fn a_replica_remembers_a_lost_write_whose_witnesses_a_view_has_truncated() {
 fn a_later_plan_may_repeat_a_ban_whose_reversal_has_expired() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_071_012_075).unwrap()), None);
 }
+
+#[test]
+fn a_report_may_be_refused_while_the_operator_repeats_the_deletion_of_its_room() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_071_015_505).unwrap()), None);
+}

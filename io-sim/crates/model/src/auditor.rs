@@ -151,7 +151,11 @@ impl Auditor {
                 start,
                 tenant: self.shards.latest(),
                 earlier: is_late.then(|| self.shards.get(self.shards.home(call.room()))),
-                races_repeat: is_repaired(call.text("from_room")),
+                races_repeat: is_repaired(if call.method == "report" {
+                    call.room()
+                } else {
+                    call.text("from_room")
+                }),
             }));
 
             // An outage can leave dozens of executions, and after a wrong first choice the search would try all their orders.

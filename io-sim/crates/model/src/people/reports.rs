@@ -44,6 +44,9 @@ fn judge_as_read(state: &State, write: Write<'_>, read: &State) -> Verdict<Optio
         Err(refusals) => return refusals.judge(&answer.outcome).map(|_| None),
     };
     refusals.when(call.number("epoch").is_some_and(|epoch| epoch != room.epoch), "epoch_mismatch");
+    for error in ["room_unknown", "not_member", "banned"] {
+        refusals.perhaps(write.races_repeat, error);
+    }
     if let (Some(_), Ok(result)) = (write.earlier, &answer.outcome) {
         result.has("reported_epoch", room.epoch)?;
     }

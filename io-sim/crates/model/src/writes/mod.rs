@@ -37,7 +37,7 @@ pub(crate) struct Write<'a> {
     pub(crate) tenant: &'a State,
     /// The states of its room's shard, if it may have been sent in an earlier round.
     pub(crate) earlier: Option<&'a Versions>,
-    /// The operator has repeated a lost change in its `from_room`, in the same round.
+    /// The operator has repeated a lost change in the room that it reports or forwards from, in the same round.
     pub(crate) races_repeat: bool,
 }
 
