@@ -348,9 +348,7 @@ impl<M: Machine> Replica<M> {
 
         if is_news && self.superblock.wanted().log_view > log_view {
             self.mark_former_entries_lost();
-            if self.status == Status::Normal {
-                self.witness_lost_entries();
-            }
+            self.witness_lost_entries();
         }
     }
 

@@ -348,6 +348,18 @@ fn h32_a_lost_entry_is_witnessed_before_a_view_change_can_overwrite_later_ones()
 }
 
 #[test]
+fn h32_a_faulty_slot_of_a_log_that_was_never_adopted_is_not_witnessed() {
+    let mut one = choosing(0);
+    receive_log(&mut one, 4, 1, true);
+    one.journal.mark_lost(1..=4);
+    assert_eq!(one.journal.last_lost(), Some(4));
+
+    leave_view(&mut one);
+    flush_superblock(&mut one);
+    assert_eq!(one.superblock.durable().witness, 0);
+}
+
+#[test]
 fn h14_no_view_begins_while_a_header_of_its_log_is_missing() {
     for durable in [0, 2] {
         let mut one = choosing(2);

@@ -57,6 +57,8 @@ pub(in crate::vsr) struct ViewChange {
     start_view_requests: u32,
     /// The number of views entered since this replica was last normal.
     rounds: u32,
+    /// The journal has a chosen log that the superblock does not describe yet.
+    has_unadopted_log: bool,
 }
 
 /// A replica's request for a view. It repeats the request for as long as it wants the view.
@@ -97,6 +99,7 @@ impl ViewChange {
             next_request_at: None,
             start_view_requests: 0,
             rounds: 0,
+            has_unadopted_log: false,
         }
     }
 
@@ -214,6 +217,10 @@ impl<M: Machine> Replica<M> {
 
     /// Records in the superblock that the log has faulty entries, so that a restart cannot forget it (H32).
     pub(in crate::vsr) fn witness_lost_entries(&mut self) {
+        if self.view_change.has_unadopted_log {
+            return;
+        }
+
         if let Some(lost) = self.journal.last_lost().filter(|op| *op > self.superblock.wanted().witness) {
             self.superblock.change(|superblock| superblock.witness = lost);
         }
@@ -334,6 +341,7 @@ impl<M: Machine> Replica<M> {
     /// Replaces the top of the log, and counts its durable entries again from the checkpoint.
     fn install_suffix(&mut self, suffix: &[EntryHeader]) {
         self.journal.install(suffix, self.commit_min());
+        self.view_change.has_unadopted_log = true;
         debug_assert!(self.journal.head >= self.commit_min(), "no executed entry is truncated");
         debug_assert!(
             self.journal.head <= self.journal.base + self.journal.slots(),
@@ -369,6 +377,9 @@ impl<M: Machine> Replica<M> {
 
         let view = self.view;
         let suffix = self.journal.suffix(SUFFIX_MAX);
+        self.note_replaced_by(view, &suffix);
+        self.view_change.has_unadopted_log = false;
+
         let commit = self.commit_max;
         let witness = self.journal.witness();
         self.superblock.change(|superblock| {
