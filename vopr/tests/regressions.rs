@@ -486,3 +486,8 @@ fn a_later_plan_may_repeat_a_ban_whose_reversal_has_expired() {
 fn a_report_may_be_refused_while_the_operator_repeats_the_deletion_of_its_room() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_071_015_505).unwrap()), None);
 }
+
+#[test]
+fn a_node_that_boots_during_a_pause_checks_its_clock_before_it_opens_replicas() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_071_029_090).unwrap()), None);
+}

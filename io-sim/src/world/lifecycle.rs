@@ -71,6 +71,11 @@ impl World<'_> {
             self.report_clock(place);
         } else if self.has_agents() {
             self.start_agent(place, edge);
+
+            // A real loop begins the comparison of clocks before its agent opens replicas. A pause would delay that turn.
+            if self.processes[place].paused_until > self.now {
+                self.serve_agent_frames(place);
+            }
         }
         self.after_turn(place, acts);
         self.plan_turn(place, self.now);
