@@ -53,6 +53,16 @@ fn with_message_2(mut cluster: Cluster) -> (Cluster, Vec<u8>) {
     (cluster, older)
 }
 
+fn assert_serves_only_once_0_is_back(mut cluster: Cluster) {
+    cluster.pass(LONG);
+    assert_eq!(cluster.primary(), None, "nobody may lead without message 2");
+
+    cluster.start(0);
+    cluster.pass(LONG);
+    cluster.register();
+    publish(&mut cluster, 3);
+}
+
 /// How many answers each replica still needs.
 fn waits(cluster: &Cluster) -> Vec<usize> {
     let up = (0..cluster.nodes.len()).filter(|at| cluster.nodes[*at].is_some());
@@ -206,13 +216,7 @@ fn h23_a_rolled_back_disk_cannot_vote_away_committed_ops_of_a_new_view() {
     cluster.crash(0);
     restart(&mut cluster, 1);
     cluster.lost.clear();
-    cluster.pass(LONG);
-    assert_eq!(cluster.primary(), None, "nobody may lead without message 2");
-
-    cluster.start(0);
-    cluster.pass(LONG);
-    cluster.register();
-    publish(&mut cluster, 3);
+    assert_serves_only_once_0_is_back(cluster);
 }
 
 /// Like the first of these, but replica 2 never learned what replica 1 had. It knows only that message 2 was committed.
@@ -274,12 +278,7 @@ fn h23_a_late_report_of_a_rollback_still_counts() {
     cluster.crash(0);
     cluster.collect();
     cluster.cut.clear();
-    cluster.pass(LONG);
-    assert_eq!(cluster.primary(), None, "nobody may lead without message 2");
-    cluster.start(0);
-    cluster.pass(LONG);
-    cluster.register();
-    publish(&mut cluster, 3);
+    assert_serves_only_once_0_is_back(cluster);
 }
 
 /// A do_view_change or start_view payload from replica 2: the log up to `head`, plus an entry of its view 2.
