@@ -112,13 +112,14 @@ fn restore_node(config: &Config, old: &Directory, backups: &[(ShardId, Backup)])
         }
     }
     let count = drafts.len();
-    marker::write(&folder, config.cluster)?;
+    marker::write_for(config)?;
     drafts.into_iter().try_for_each(Draft::finish)?;
     for (path, shard) in empty {
         data_file::format(&path, &shard, config.founders()?, key.as_ref())?;
         println!("{}: shard {} is not in the backup, and begins empty", path.display(), shard.shard.0);
     }
     config.write_directory(log.bytes()).map_err(cannot("store the directory", &folder))?;
+    config.record_restored();
     println!(
         "node {} has {count} of {} shards, and the directory {}: that digest must be the same on every node",
         config.node.name,

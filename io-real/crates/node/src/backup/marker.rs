@@ -1,5 +1,5 @@
 //! The empty file that a restore leaves beside its data files, so that the new cluster holds the original's webhooks.
-//! A running node keeps a copy beside its configuration, which outlives the volume.
+//! A copy beside the configuration outlives the volume.
 //!
 //! Invariant: it is durable before a restored file gets its name.
 
@@ -19,6 +19,13 @@ fn path(folder: &Path, cluster: ClusterId) -> PathBuf {
 pub fn write(folder: &Path, cluster: ClusterId) -> Result<(), Failure> {
     let path = path(folder, cluster);
     disk::replace_file(&path, &[]).map_err(cannot("create", &path))?;
+    Ok(())
+}
+
+/// Writes the marker beside a node's data files, and beside its configuration if that folder is writable.
+pub(super) fn write_for(config: &Config) -> Result<(), Failure> {
+    write(&config.state_folder(), config.cluster)?;
+    keep(config);
     Ok(())
 }
 

@@ -284,8 +284,11 @@ impl Backup {
         disk::create_private_folder(&folder).map_err(cannot("create", &folder))?;
         let draft = self.draft(Some((config.cluster, replica)), key.as_ref(), config.data_file(replica))?;
         require_complete(draft.has_ranges)?;
-        marker::write(&folder, config.cluster)?;
-        draft.finish()
+
+        marker::write_for(config)?;
+        draft.finish()?;
+        config.record_restored();
+        Ok(())
     }
 
     /// The other shards of the backup's cluster in words, if it had any.

@@ -57,6 +57,12 @@ impl Config {
         }
     }
 
+    /// Records that a restore has given the node data. It has no directory's position, so that another backup can replace
+    /// that data before the first start.
+    pub(crate) fn record_restored(&self) {
+        self.record_begun(&DirectoryLog::default());
+    }
+
     fn write_begun(&self, directory: (u64, u64)) -> io::Result<()> {
         let Some(ReplicaId(replica)) = self.node.replica else { return Ok(()) };
         let old = self.begun();

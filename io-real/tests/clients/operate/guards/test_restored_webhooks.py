@@ -166,6 +166,9 @@ def test_an_edge_takes_no_denial_from_a_node_whose_volume_is_missing(tmp_path, r
             restore(tmp_path, "--config", config(copy, name))
         volume = copy["a"].folder / "data"
         volume.rename(tmp_path / "unmounted")
+        # A restore cannot write these beside a read-only configuration.
+        for name in (f"restored-{copy.id}", "a.begun"):
+            (copy["a"].folder / name).unlink()
 
         receiver.register(copy["e"])
         for name in "ae":
@@ -178,6 +181,29 @@ def test_an_edge_takes_no_denial_from_a_node_whose_volume_is_missing(tmp_path, r
         (tmp_path / "unmounted").rename(volume)
         for name in "abc":
             copy.spawn(name)
+        copy["e"].wait()
+        assert_held_until_chosen(copy, "e", receiver)
+
+
+@pytest.mark.parametrize("shards", [0, 1])
+def test_a_restored_sole_voter_waits_for_its_volume_at_its_first_start(tmp_path, receiver, shards):
+    back_up(tmp_path, receiver, shards)
+    with Site(tmp_path / "copy", "ae") as copy:
+        restore(tmp_path, "--config", config(copy, "a"))
+        volume = copy["a"].folder / "data"
+        volume.rename(tmp_path / "unmounted")
+
+        receiver.register(copy["e"])
+        for name in "ae":
+            copy.spawn(name)
+        wait_until("its files are missing", lambda: "missing" in copy.ctl("status", code=1))
+        wait_until("the edge holds", lambda: "node e holds its webhooks" in copy.ctl("status", code=1))
+        assert not list(volume.rglob("*.tigerchat"))
+
+        copy.stop("a")
+        shutil.rmtree(volume)
+        (tmp_path / "unmounted").rename(volume)
+        copy.spawn("a")
         copy["e"].wait()
         assert_held_until_chosen(copy, "e", receiver)
 
