@@ -121,7 +121,7 @@ pub struct Cluster {
     /// The `--scrub-cycle` of `start`.
     scrub_cycle: &'static str,
     /// The `--key` option, if the files are encrypted.
-    key: Vec<String>,
+    pub key: Vec<String>,
     addresses: Vec<SocketAddr>,
     replicas: Vec<Option<Process>>,
     /// The edges' client addresses.

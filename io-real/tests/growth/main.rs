@@ -1,6 +1,6 @@
 //! A benchmark of how costs grow with history: three replicas and an edge as processes on loopback, with many rooms. At
 //! certain message counts it takes a sample, then restarts a backup, then all replicas. At the end it measures several
-//! fixed rates, rebuilds a replica from nothing under load, and removes most of the history by a retention rule.
+//! fixed rates, and an operator's procedures under load.
 //!
 //! Before each sample (three times before the last), a new shard is measured too. A host's speed drifts, so only runs
 //! within the same minute are comparable.
@@ -18,6 +18,7 @@ mod cluster;
 mod mix;
 #[path = "../support/nodes.rs"]
 mod nodes;
+mod operations;
 mod plot;
 #[path = "../support/port.rs"]
 mod port;
@@ -35,11 +36,10 @@ mod websocket;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use cluster::{Cluster, REPLICAS, SCRUB_CYCLE};
 use traffic::Client;
@@ -57,8 +57,8 @@ cargo xtask growth [--json] [--plot] [--create | --mix | --rates [--alone]] [--m
   --json      print one JSON object
   --plot      after each sample, write docs/growth.json (the same object) and docs/growth.svg (charts)
 
-Progress goes to standard error. The run needs about 320 bytes of disk per message and replica in TMPDIR, and frees
-them at the end. Files left by a killed run are removed first.";
+Progress goes to standard error. The run needs about 320 bytes of disk in TMPDIR per message, for each replica and
+for one backup, and frees them at the end. Files left by a killed run are removed first.";
 
 /// The message counts at which samples are taken.
 const SAMPLES: [u64; 5] = [1_000_000, 5_000_000, 10_000_000, 20_000_000, 50_000_000];
@@ -80,6 +80,21 @@ const BYTES_EACH: u64 = 320;
 const ROOM_BYTES: u64 = 2_000;
 /// A replica that is not back after this long has failed, however large the shard.
 const TIMEOUT: Duration = Duration::from_secs(900);
+
+/// A measurement that follows the last sample.
+struct End {
+    name: &'static str,
+    measure: fn(&mut Shard<'_>) -> Value,
+}
+
+/// Retention comes last, because it removes most of the history.
+const ENDS: [End; 5] = [
+    End { name: "rates", measure: rates::measure },
+    End { name: "rebuild", measure: operations::rebuild },
+    End { name: "backup", measure: operations::back_up },
+    End { name: "erasure", measure: operations::erase },
+    End { name: "retention", measure: operations::shrink },
+];
 
 struct Plan {
     full: bool,
@@ -171,7 +186,7 @@ fn main() -> ExitCode {
     let mut shard = Shard::start(&plan, "growth");
     if plan.only_rates {
         shard.bench(&[("--messages", plan.messages), ("--windows", plan.window), ("--runs", 1)]);
-        match shard.rates() {
+        match rates::measure(&mut shard) {
             rows if plan.json => println!("{}", json!({"rates": rows})),
             rows => rates::print(&rows),
         }
@@ -183,39 +198,41 @@ fn main() -> ExitCode {
     for goal in goals {
         samples.push(shard.grow_to(goal));
         print(&plan, samples.last().expect("just pushed"));
-        save(&plan, &samples, &[]);
+        save(&plan, &samples, &Map::new());
     }
-    let mut ends = Vec::new();
-    for end in [Shard::rates, Shard::rebuild, Shard::shrink] {
-        ends.push(end(&mut shard));
+    let mut ends = Map::new();
+    for end in ENDS {
+        ends.insert(end.name.into(), (end.measure)(&mut shard));
         save(&plan, &samples, &ends);
     }
     if plan.json {
         println!("{}", figures(&plan, &samples, &ends));
     } else {
-        rates::print(&ends[0]);
-        ends[1..].iter().for_each(|end| println!("{end}"));
+        rates::print(&ends["rates"]);
+        ENDS[1..].iter().for_each(|end| println!("{}", ends[end.name]));
     }
     if !plan.full {
         plot::assert_plotted(&plot::svg(&samples), samples.len());
         // An open loop that falls behind by more than its window must still finish.
         shard.bench(&[("--messages", 3_000), ("--rate", 1_000_000), ("--runs", 1)]);
         let alone = Plan { only_rates: true, replicas: 1, plot: None, ..plan };
-        rates::print(&Shard::start(&alone, "alone-growth").rates());
+        rates::print(&rates::measure(&mut Shard::start(&alone, "alone-growth")));
     }
     ExitCode::SUCCESS
 }
 
-/// `ends` holds the results so far of the rates, the rebuild and retention.
-fn figures(plan: &Plan, samples: &[Value], ends: &[Value]) -> Value {
-    json!({
-        "messages": plan.messages, "rooms": plan.rooms, "window": plan.window, "looks": samples,
-        "rates": ends.first(), "rebuild": ends.get(1), "retention": ends.get(2),
-    })
+/// `ends` holds the results so far of [`ENDS`].
+fn figures(plan: &Plan, samples: &[Value], ends: &Map<String, Value>) -> Value {
+    let mut figures =
+        json!({"messages": plan.messages, "rooms": plan.rooms, "window": plan.window, "looks": samples});
+    for end in ENDS {
+        figures[end.name] = json!(ends.get(end.name));
+    }
+    figures
 }
 
 /// Writes the results so far, because a run takes hours and may be interrupted.
-fn save(plan: &Plan, samples: &[Value], ends: &[Value]) {
+fn save(plan: &Plan, samples: &[Value], ends: &Map<String, Value>) {
     let Some(folder) = &plan.plot else { return };
     let text = serde_json::to_string_pretty(&figures(plan, samples, ends)).expect("values are JSON");
     std::fs::write(folder.join("growth.json"), text + "\n").unwrap();
@@ -245,7 +262,9 @@ fn prepare_disk(plan: &Plan) -> Result<(), String> {
         };
     let free = disk.f_bavail * disk.f_frsize;
     let per_replica = if plan.only_rooms { plan.rooms * ROOM_BYTES } else { messages * BYTES_EACH };
-    let needed = per_replica * plan.replicas as u64;
+    let takes_backup = !(plan.only_rooms || plan.only_mix || plan.only_rates);
+    let copies = plan.replicas as u64 + u64::from(takes_backup);
+    let needed = per_replica * copies;
     if free < needed {
         let mib = |bytes: u64| bytes >> 20;
         let why = format!(
@@ -437,7 +456,7 @@ impl<'a> Shard<'a> {
 
     fn a_backup(&self) -> usize {
         let primary = self.primary();
-        (0..REPLICAS).find(|one| *one != primary).expect("three replicas")
+        self.cluster.alive().into_iter().find(|one| *one != primary).expect("three replicas")
     }
 
     /// Waits until this replica, heard after `since`, has acknowledged everything that is committed now.
@@ -477,78 +496,6 @@ impl<'a> Shard<'a> {
         let took = millis(began);
         self.wait_for(self.a_backup(), began);
         took
-    }
-
-    /// Deletes a backup's file and replaces the replica, under load.
-    fn rebuild(&mut self) -> Value {
-        let lost = self.a_backup();
-        std::fs::remove_file(self.cluster.file(lost)).unwrap();
-        self.cluster.kill(lost);
-        let began = Instant::now();
-        let new = self.cluster.replace(lost);
-        let part = if self.plan.full { 200_000 } else { 1_000 };
-        let (shard, has_all) = (&*self, AtomicBool::new(false));
-        let (mut meanwhile, mut rates, mut slowest) = (0, Vec::new(), 0);
-        let (took, under_load) = std::thread::scope(|scope| {
-            let waits = scope.spawn(|| {
-                shard.wait_for(new, began);
-                has_all.store(true, Ordering::SeqCst);
-                millis(began)
-            });
-            // Keep publishing until it has caught up, for at most ten runs.
-            for _ in 0..10 {
-                let ran =
-                    shard.bench(&[("--messages", part), ("--windows", shard.plan.window), ("--runs", 1)]);
-                meanwhile += part;
-                rates.push(ran["acks_per_second"].as_f64().unwrap_or(0.0));
-                slowest = slowest.max(ran["p999_ns"].as_u64().unwrap_or(0));
-                if has_all.load(Ordering::SeqCst) {
-                    break;
-                }
-            }
-            let under_load = millis(began);
-            (waits.join().expect("it came back"), under_load)
-        });
-        self.messages += meanwhile;
-        let bytes = allocated(&self.cluster.file(new));
-        json!({
-            "rebuild of a replica, ms": took, "bytes": bytes,
-            "MiB a second": bytes as f64 / 1_048_576.0 / (took as f64 / 1000.0),
-            "messages meanwhile": meanwhile, "in ms": under_load, "it had all while they went on": took <= under_load,
-            "acks a second": rates.iter().sum::<f64>() / rates.len() as f64, "p99.9 ms": slowest as f64 / 1e6,
-        })
-    }
-
-    /// Sets retention to a tenth of each room, then publishes until every file has shrunk to half, or the number of
-    /// messages has doubled.
-    fn shrink(&mut self) -> Value {
-        // Without the size of an empty file, which is mostly the log.
-        let files = |shard: &Self| {
-            let allocated = |one: &usize| allocated(&shard.cluster.file(*one)).saturating_sub(shard.empty);
-            shard.cluster.alive().iter().map(allocated).max()
-        };
-        let (there, before) = (self.messages, files(self).expect("replicas run"));
-        let kept = (there / self.plan.rooms / 10).max(1);
-        let set = self.cluster.operate("retention set", &["--messages", &kept.to_string()]);
-        set.unwrap_or_else(|error| panic!("retention set: {error}"));
-        let (began, mut now) = (Instant::now(), before);
-        let (part, mut rates) = (PART.min(there / 4), Vec::new());
-        while now > before / 2 && self.messages < 2 * there {
-            let ran = self.bench(&[("--messages", part), ("--windows", self.plan.window), ("--runs", 1)]);
-            self.messages += part;
-            rates.push(ran["acks_per_second"].as_f64().unwrap_or(0.0));
-            now = files(self).expect("replicas run");
-            eprintln!(
-                "{} MiB of {} are left, {} messages later",
-                now >> 20,
-                before >> 20,
-                self.messages - there
-            );
-        }
-        json!({
-            "messages of a room kept": kept, "bytes before": before, "after": now, "messages meanwhile": self.messages - there,
-            "in ms": millis(began), "acks a second": rates.iter().sum::<f64>() / rates.len() as f64,
-        })
     }
 }
 

@@ -25,35 +25,32 @@ pub fn messages(plan: &Plan) -> u64 {
     (RATES.iter().sum::<u64>() * SECONDS + at_full_load(plan)) * LIGHT_RUNS
 }
 
-impl Shard<'_> {
-    /// A row for each rate, and one for a closed loop. The runs are interleaved, because a host's speed drifts.
-    pub fn rates(&mut self) -> Value {
-        let (rates, rounds) = if self.plan.full { (&RATES[..], LIGHT_RUNS) } else { (&RATES[..1], 1) };
-        let open = rates.iter().map(|rate| (("--rate", *rate), rate * SECONDS));
-        let loads: Vec<_> =
-            open.chain([(("--windows", self.plan.window), at_full_load(self.plan))]).collect();
-        let mut runs = vec![Vec::new(); loads.len()];
-        for round in 1..=rounds {
-            eprintln!("commits during checkpoints, round {round} of {rounds}");
-            if self.plan.full {
-                sleep(REST);
-            }
-            for ((load, messages), runs) in loads.iter().zip(&mut runs) {
-                let messages = if self.plan.full { *messages } else { 100 };
-                runs.push(self.bench(&[("--messages", messages), *load, ("--runs", 1)]));
-                self.messages += messages;
-            }
+/// A row for each rate, and one for a closed loop. The runs are interleaved, because a host's speed drifts.
+pub fn measure(shard: &mut Shard<'_>) -> Value {
+    let (rates, rounds) = if shard.plan.full { (&RATES[..], LIGHT_RUNS) } else { (&RATES[..1], 1) };
+    let open = rates.iter().map(|rate| (("--rate", *rate), rate * SECONDS));
+    let loads: Vec<_> = open.chain([(("--windows", shard.plan.window), at_full_load(shard.plan))]).collect();
+    let mut runs = vec![Vec::new(); loads.len()];
+    for round in 1..=rounds {
+        eprintln!("commits during checkpoints, round {round} of {rounds}");
+        if shard.plan.full {
+            sleep(REST);
         }
-        let row = |(nth, runs): (usize, &Vec<Value>)| {
-            let (during, between) = medians(runs);
-            let acks = median(runs.iter().map(|run| run["acks_per_second"].as_f64().expect("a rate")));
-            json!({
-                "rate": rates.get(nth), "acks_per_second": acks,
-                "beside_checkpoints": during, "between_checkpoints": between,
-            })
-        };
-        runs.iter().enumerate().map(row).collect()
+        for ((load, messages), runs) in loads.iter().zip(&mut runs) {
+            let messages = if shard.plan.full { *messages } else { 100 };
+            runs.push(shard.bench(&[("--messages", messages), *load, ("--runs", 1)]));
+            shard.messages += messages;
+        }
     }
+    let row = |(nth, runs): (usize, &Vec<Value>)| {
+        let (during, between) = medians(runs);
+        let acks = median(runs.iter().map(|run| run["acks_per_second"].as_f64().expect("a rate")));
+        json!({
+            "rate": rates.get(nth), "acks_per_second": acks,
+            "beside_checkpoints": during, "between_checkpoints": between,
+        })
+    };
+    runs.iter().enumerate().map(row).collect()
 }
 
 /// The median latencies during checkpoints and between them.
