@@ -491,3 +491,8 @@ fn a_report_may_be_refused_while_the_operator_repeats_the_deletion_of_its_room()
 fn a_node_that_boots_during_a_pause_checks_its_clock_before_it_opens_replicas() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_071_029_090).unwrap()), None);
 }
+
+#[test]
+fn a_reaction_stays_removed_in_a_region_that_has_dropped_the_erasure_of_its_removal() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_073_004_160).unwrap()), None);
+}

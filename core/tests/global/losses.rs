@@ -124,3 +124,24 @@ fn a_slower_peer_does_not_bring_back_text_whose_erasure_or_edit_was_dropped() {
         assert_eq!(all[US].bodies(), expected, "{method}");
     }
 }
+
+#[test]
+fn a_reaction_stays_removed_if_the_erasure_of_its_removal_was_dropped() {
+    let limits = Limits { room_messages: 3, ..Limits::tiny() };
+    let all = &mut regions::<3>();
+    all[AP] = Region::new(NAMES[AP], harness_with(limits));
+    let empty = all[US].backup();
+    create(all);
+    assert_eq!(all[EU].send("ada", "first"), 2);
+    all[EU].ok("ada", "react", json!({"seq": 2, "emoji": "+"}));
+    all[EU].ok("ada", "react", json!({"seq": 2, "emoji": "+", "remove": true}));
+    heal(all);
+    all[AP].ok("ada", "erase", json!({"seq": 4}));
+    assert_eq!(["a", "b"].map(|text| all[AP].send("ada", text)), [6, 7]);
+
+    all[US].restore(&empty);
+    carry(all, AP, US).unwrap();
+    carry(all, EU, US).unwrap();
+    assert_eq!(all[US].bodies(), json!(["first", "a", "b"]));
+    assert_eq!(all[US].messages()[0]["reactions"], json!(null));
+}

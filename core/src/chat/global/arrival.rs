@@ -184,7 +184,10 @@ impl Chat {
             _ => is_unseen,
         };
 
-        if !is_new || self.has_tombstone(source, id, item.id()) {
+        // An erased reaction still ends the earlier ones of its user and emoji, and an erased edit still gives the mentions.
+        let has_effect =
+            turn.rules.global_guarantees && item.has(IS_ERASED) && matches!(kind, KIND_EDIT | KIND_REACTION);
+        if !is_new || (!has_effect && self.has_tombstone(source, id, item.id())) {
             return self.drop_item(id, item, target.is_some()).map(|()| false);
         }
         self.check_arrival(turn, Some(id), arrival)?;
