@@ -3,7 +3,8 @@
 use alloc::vec::Vec;
 
 use super::log::DirectoryLog;
-use super::state::{Change, Directory};
+use super::recovery::Recovery;
+use super::state::{Change, Directory, NodeState};
 use crate::shard::lineage::{ForkPlan, ForkPoint};
 use crate::shard::map::DIRECTORY;
 use crate::types::ShardId;
@@ -39,6 +40,30 @@ impl Directory {
 
         let parted = first_unknown(self, old)?.min(first_unknown(old, self).unwrap_or(u64::MAX));
         (parted <= old.version && self.supersedes(old)).then(|| parted.saturating_sub(1))
+    }
+
+    /// Whether `old` is a copy from before one of the forks here. Its replicas may serve a history that was given up.
+    #[must_use]
+    pub fn has_forked_since(&self, old: &Self) -> bool {
+        let known = old.lineage();
+        old.exists()
+            && self.supersedes(old)
+            && self.lineage().forks().iter().any(|fork| !known.forks().contains(fork))
+    }
+
+    /// The recovery that has promoted the active region, or a later one, if the lost region's copy `old` has removed that
+    /// region. Its nodes then refuse the promoted ones, so only an operator can tell them.
+    #[must_use]
+    pub fn recovery_refused_by(&self, old: &Self) -> Option<&Recovery> {
+        let mut promoted =
+            self.nodes.values().filter(|it| it.state != NodeState::Removed && !self.is_lost(it.id));
+        let is_refused =
+            promoted.any(|it| old.nodes.get(&it.id).is_some_and(|it| it.state == NodeState::Removed));
+        if !is_refused || self.last_shared_with(old).is_none() {
+            return None;
+        }
+
+        self.recoveries().map(|(_, it)| it).filter(|it| it.plan.fork.shard == DIRECTORY).last()
     }
 
     /// Whether a promotion has left a shard in the lost region, without a fork. It starts again when that region rejoins.

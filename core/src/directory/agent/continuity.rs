@@ -116,11 +116,14 @@ impl Agent {
     }
 
     /// Recovers the directory's own group, which cannot commit that change. `offered` is used if it is newer than our log.
+    /// If it has that recovery already, this node has missed it, and only takes the log.
     pub fn recover_directory(&mut self, recovery: &Recovery, offered: DirectoryLog) -> Result<(), Refusal> {
         let mut log =
             if offered.directory().supersedes(self.directory()) { offered } else { self.log.clone() };
         if let Some(change) = recovery.resolve(log.directory(), &self.observed())? {
             log.append(log.directory().version + 1, &change.encode());
+            self.switch_to(log);
+        } else if log.directory().position().0 > self.directory().position().0 {
             self.switch_to(log);
         }
         Ok(())
@@ -337,6 +340,21 @@ mod tests {
         assert_eq!(promoted.directory().position().0, promotion);
         assert!(!promoted.directory().supersedes(accepted.directory()));
         assert!(!accepted.directory().supersedes(promoted.directory()));
+    }
+
+    #[test]
+    fn a_repeated_order_gives_the_log_to_a_node_that_has_missed_the_recovery() {
+        let change = directory_recovery(PROMOTED + ACCEPTED_AT);
+        let Change::Recover { recovery } = &change else { panic!("it has no tail") };
+        let promoted = agent(1, core::slice::from_ref(&change));
+
+        let mut old = agent(0, &[Change::Extend]);
+        old.recover_directory(recovery, promoted.log.clone()).unwrap();
+        assert_eq!(old.log.bytes(), promoted.log.bytes());
+
+        let mut ahead = agent(0, &[change.clone(), Change::Extend]);
+        ahead.recover_directory(recovery, promoted.log.clone()).unwrap();
+        assert_eq!(ahead.directory().version, promoted.directory().version + 1);
     }
 
     #[test]

@@ -25,6 +25,15 @@ fn lost_nodes<'a>(directory: &Directory, survey: &'a Survey) -> Vec<&'a NodeAnsw
     survey.nodes.iter().filter(is_lost).collect()
 }
 
+/// The lost nodes that answer, and may not have learned of the promotion. See [`stopped_nodes`] for `version`.
+#[must_use]
+pub fn unaware_nodes<'a>(directory: &Directory, survey: &'a Survey, version: u64) -> Vec<&'a NodeAnswer> {
+    let may_write = |report: &NodeReport| report.version < version || !report.replicas.is_empty();
+    let mut nodes = lost_nodes(directory, survey);
+    nodes.retain(|it| it.report.as_ref().is_some_and(may_write));
+    nodes
+}
+
 /// The names of the lost nodes that answer, once they are a majority and have stopped their replicas. The error says what
 /// to wait for. `version` is that of the directory when the command began.
 pub fn stopped_nodes(
@@ -33,9 +42,7 @@ pub fn stopped_nodes(
     region: &str,
     version: u64,
 ) -> Result<Vec<String>, String> {
-    let nodes = lost_nodes(directory, survey);
-    let may_write = |report: &NodeReport| report.version < version || !report.replicas.is_empty();
-    if let Some(node) = nodes.iter().find(|it| it.report.as_ref().is_some_and(may_write)) {
+    if let Some(node) = unaware_nodes(directory, survey, version).first() {
         return Err(format!(
             "node {} has not learned of the promotion: it must reach the active region. If all keys there have changed, \
              {UPDATE_KEYS}",
@@ -43,6 +50,7 @@ pub fn stopped_nodes(
         ));
     }
 
+    let nodes = lost_nodes(directory, survey);
     let up = Vec::from_iter(nodes.iter().filter(|it| it.report.is_some()).map(|it| it.name.clone()));
     if 2 * up.len() <= nodes.len() {
         // A minority with other keys is no obstacle: its files are kept, and the rejoin may repeat its lost rotation.

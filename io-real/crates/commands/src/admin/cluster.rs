@@ -111,6 +111,12 @@ impl Cluster {
         self.placement.is_some()
     }
 
+    /// The name of the region that a promotion has given up. Its mirrors do not run.
+    pub(super) fn lost_region(&self) -> Option<String> {
+        let (_, directory) = self.placement.as_deref()?;
+        directory.standby().filter(|it| it.lost.is_some()).map(|it| it.name.clone())
+    }
+
     /// The same cluster with another shard selected.
     pub(super) fn select(&self, shard: ShardId) -> Result<Self, AdminError> {
         let Some((config, directory)) = self.placement.as_deref() else {

@@ -83,6 +83,10 @@ pub(super) enum EraseError {
          the same command again"
     )]
     Unconfirmed { replicas: Vec<u16>, seconds: u64, ops: u32 },
+    #[error("{}", numbered(ErrorCode::RegionNotReady, format_args!(
+        "the erasure is complete in the active region, but does not reach the files of {region}, which a promotion has \
+         given up: run `tigerctl region rejoin {region}`, and repeat this command")))]
+    RegionLost { region: String },
     #[error(transparent)]
     Admin(#[from] AdminError),
 }
@@ -290,11 +294,12 @@ impl Operator {
         let (mut progressed, mut printed) = (began, began);
         loop {
             let members = self.current()?.members;
+            let lost_region = self.cluster.lost_region();
             // If only unreachable replicas remain, the stall timeout ends the wait early.
             let mut any_answered = false;
             let waiting: Vec<u16> = members
                 .ids()
-                .chain(self.cluster.mirrors.keys().copied())
+                .chain(self.cluster.mirrors.keys().copied().filter(|_| lost_region.is_none()))
                 .map(|id| id.0)
                 .filter(|id| !clean.contains(id))
                 .collect();
@@ -308,7 +313,7 @@ impl Operator {
             }
             let waiting: Vec<u16> = waiting.into_iter().filter(|id| !clean.contains(id)).collect();
             if waiting.is_empty() {
-                return Ok(());
+                return lost_region.map_or(Ok(()), |region| Err(EraseError::RegionLost { region }));
             }
             if progressed.elapsed() > STALL_MAX || ops > OPS_MAX {
                 return Err(EraseError::Unconfirmed {

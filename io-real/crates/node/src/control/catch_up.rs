@@ -13,6 +13,7 @@ use tigerchat_runtime::net::error::LinkError;
 use super::client::{Remote, each};
 use super::copies::CopyRequest;
 use super::protocol::Request;
+use super::withdrawal::KeyAnswers;
 use super::{Control, locked};
 use crate::audit::actions::Cursor;
 use crate::config::known_keys::KnownKeys;
@@ -30,7 +31,9 @@ struct Supplied {
 impl Control {
     pub(super) fn catch_up(&self) {
         let (mut supplied, mut opening) = (LiteMap::<String, Supplied>::new(), None);
-        let (mut is_scanned, mut withdrawn_by) = (false, Vec::new());
+        let mut is_scanned = false;
+        let mut key = self.current().credentials.signer.public();
+        let mut key_answers = KeyAnswers::default();
         for round in 0..=usize::MAX {
             if self.keeps_copies() {
                 if let Ok(Some(directory)) = self.directory() {
@@ -42,8 +45,10 @@ impl Control {
                     supplied.clear();
                 }
             }
-            let (key, mut asked) = (self.current().credentials.signer.public(), self.witnesses());
-            supplied.retain(|name, _| asked.iter().any(|remote| remote.name == *name));
+            let mut asked = self.witnesses();
+            let is_listed = |name: &str| asked.iter().any(|remote| remote.name == name);
+            supplied.retain(|name, _| is_listed(name));
+            key_answers.retain(is_listed);
             let next = round.checked_rem(asked.len()).map(|at| asked[at].name.clone());
             asked
                 .retain(|remote| Some(&remote.name) == next.as_ref() || !supplied.contains_key(&remote.name));
@@ -54,20 +59,19 @@ impl Control {
             // A connection that the other node does not keep counts toward a limit that edges of one name share.
             drop(asked);
             for (name, answer) in answers {
-                match answer {
-                    Ok(answer) => {
-                        withdrawn_by.retain(|(node, _)| *node != name);
-                        supplied.insert(name, answer);
-                    }
-                    Err(LinkError::Withdrawn) if withdrawn_by.iter().all(|(node, _)| *node != name) => {
-                        withdrawn_by.push((name, key));
-                    }
-                    Err(_) => {}
+                key_answers.note(&name, answer.as_ref().err());
+                if let Ok(answer) = answer {
+                    supplied.insert(name, answer);
                 }
             }
+
             // A rotation may have finished during this round.
-            withdrawn_by.retain(|(_, key)| *key == self.current().credentials.signer.public());
-            self.report_withdrawal(withdrawn_by.first().map(|(node, _)| node.as_str()));
+            let current_key = self.current().credentials.signer.public();
+            if std::mem::replace(&mut key, current_key) != current_key {
+                key_answers = KeyAnswers::default();
+            }
+            self.report_withdrawal(&key_answers);
+
             let reports: Vec<&KnownKeys> = supplied.values().map(|it| &it.keys).collect();
             let needed = self.current().config.confirmations();
             self.update_keys(&|keys| keys.add_confirmed(&reports, needed));
@@ -78,7 +82,14 @@ impl Control {
     }
 
     /// Nodes that were removed while they were down can still have a quorum of the replicas from before a recovery.
-    fn report_withdrawal(&self, by: Option<&str>) {
+    fn report_withdrawal(&self, answers: &KeyAnswers) {
+        let by = if answers.has_withdrawal() {
+            let Ok(directory) = self.directory() else { return };
+            answers.withdrawn_by(&directory.unwrap_or_default())
+        } else {
+            None
+        };
+
         let before = locked(&self.report).facts.insert("key", Vec::from_iter(by.map(|_| Fact::KeyWithdrawn)));
         if let Some(peer) = by.filter(|_| before.is_none_or(|facts| facts.is_empty())) {
             let cause = numbered(ErrorCode::PeerDistrustsUs, &LinkError::Withdrawn);

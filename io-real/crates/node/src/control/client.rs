@@ -233,7 +233,8 @@ fn fetch_directory_for(
     longest
 }
 
-/// For an operator's command: fetches the directory, and adopts its nodes.
+/// For an operator's command: fetches the directory, and adopts its nodes. If the nodes that answer have missed a fork, it
+/// returns the operator's copy, so that no command acts on the history that was given up.
 pub fn learn_directory(config: &mut Config, credentials: &mut Arc<Credentials>) -> DirectoryLog {
     // All the nodes of the file may have been replaced by ones that only the last copy lists.
     let (mut wider, cached) = (config.clone(), config.last_directory());
@@ -242,6 +243,14 @@ pub fn learn_directory(config: &mut Config, credentials: &mut Arc<Credentials>) 
     // Nodes that have lost their volumes have an older copy or none, and still use the keys of the newest.
     let newest = if cached.directory().supersedes(log.directory()) { &cached } else { &log };
     adopt_directory(config, credentials, newest);
+
+    if cached.directory().has_forked_since(log.directory()) {
+        tracing::warn!(
+            "the nodes that answer have missed a promotion or recovery that this operator has seen, so their data is not \
+             used: start the other nodes, or see \"Clients know a later history\" in docs/operating/recovery.md"
+        );
+        return cached;
+    }
     log
 }
 

@@ -43,6 +43,7 @@ mod service;
 mod store;
 mod survey;
 mod upload;
+mod withdrawal;
 mod witness;
 
 use std::io;

@@ -109,9 +109,31 @@ pub(in crate::ctl) fn recover_directory(fleet: &mut Fleet, node: &str) -> Result
     order_directory(fleet, &Order::of(&recovery, directory), &log)
 }
 
+/// Repeats the order of a promotion to a lost node that cannot learn of it from the promoted nodes.
+pub(in crate::ctl) fn repeat_if_refused(fleet: &mut Fleet, node: &str) -> Result<(), FleetError> {
+    let remote = fleet.remotes.iter_mut().find(|remote| remote.name == node);
+    let Some(old) = remote.and_then(|remote| remote.directory(&DirectoryLog::default()).ok()) else {
+        return Ok(());
+    };
+
+    let log = fleet.log().clone();
+    match log.directory().recovery_refused_by(old.directory()) {
+        Some(recovery) => send_order(fleet, node, &Order::of(recovery, log.directory()), &log),
+        None => Ok(()),
+    }
+}
+
 fn order_directory(fleet: &mut Fleet, order: &Order, log: &DirectoryLog) -> Result<(), FleetError> {
     let node = &order.nodes[0];
-    for remote in fleet.remotes.iter_mut().filter(|remote| remote.name == *node) {
+    send_order(fleet, node, order, log)?;
+
+    // A survey would not ask this node for its directory if ours counts its region as lost.
+    fleet.follow(node);
+    Ok(())
+}
+
+fn send_order(fleet: &mut Fleet, node: &str, order: &Order, log: &DirectoryLog) -> Result<(), FleetError> {
+    for remote in fleet.remotes.iter_mut().filter(|remote| remote.name == node) {
         for (at, piece) in log.bytes().chunks(PIECE).enumerate() {
             let request = Request::OfferDirectory { offset: at * PIECE, piece: BASE64.encode(piece) };
             remote.ask::<Value>(&request).map_err(|error| FleetError::call(remote, error))?;
@@ -119,9 +141,6 @@ fn order_directory(fleet: &mut Fleet, order: &Order, log: &DirectoryLog) -> Resu
     }
     let directory = Some(Digest::of(log.bytes()).to_string());
     fleet.act::<bool>(node, Action::Recover { order: order.clone(), directory }, drop)?;
-
-    // A survey would not ask this node for its directory if ours counts its region as lost.
-    fleet.follow(node);
     Ok(())
 }
 

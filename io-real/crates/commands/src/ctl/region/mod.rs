@@ -71,12 +71,23 @@ fn remove(fleet: &mut Fleet, name: &str) -> Result<(), FleetError> {
         }
     }
 
-    if fleet.change(&Action::RegionRemove { region: name.into() })? {
+    let directory = fleet.directory();
+    let is_mirror_host =
+        |node: &Seen| directory.node_named(&node.name).is_some_and(|it| directory.is_standby(it.id));
+    let may_be_promoted = directory.standby().is_some_and(|it| it.lost.is_none())
+        && seen.iter().filter(|node| is_mirror_host(node)).all(|node| node.status.is_none());
+
+    if !fleet.change(&Action::RegionRemove { region: name.into() })? {
+        println!("the cluster has no standby region");
+    } else if may_be_promoted {
+        println!(
+            "the region {name} is removed, but none of its nodes has answered. Keep their data until you know that nobody \
+             has promoted it. Then stop them and delete their data, which erasures no longer reach"
+        );
+    } else {
         println!(
             "the region {name} is removed: stop its nodes, and delete their data, which erasures no longer reach"
         );
-    } else {
-        println!("the cluster has no standby region");
     }
     Ok(())
 }

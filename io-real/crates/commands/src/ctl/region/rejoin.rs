@@ -17,6 +17,7 @@ use crate::cli;
 use crate::cli::region::Rejoin;
 use crate::ctl::fleet::{Fleet, FleetError, survey_of};
 use crate::ctl::reconcile::Procedure;
+use crate::ctl::recover::orders;
 use crate::ctl::shards::reported;
 
 pub(super) fn run(
@@ -60,6 +61,10 @@ fn await_stop(fleet: &mut Fleet, args: &Rejoin) -> Result<Vec<String>, FleetErro
     let mut up = Vec::new();
     fleet.poll(*args.region.wait.timeout, &mut |fleet| {
         let survey = survey_of(&fleet.survey());
+        for node in rejoin::unaware_nodes(fleet.directory(), &survey, version) {
+            orders::repeat_if_refused(fleet, &node.name)?;
+        }
+
         match rejoin::stopped_nodes(fleet.directory(), &survey, &args.region.name, version) {
             Ok(names) => up = names,
             Err(obstacle) => return Ok(Some(obstacle)),
