@@ -196,7 +196,20 @@ impl Fleet {
         let nodes = self.survey();
         let claims =
             self.current(&nodes).filter(|node| node.status.as_ref().is_some_and(|status| status.coordinates));
-        claims.max_by_key(|node| node.report.as_ref().map(rank)).map(|node| node.name.clone())
+        let name = claims.max_by_key(|node| node.report.as_ref().map(rank))?.name.clone();
+        (!self.has_missed_recovery(&name)).then_some(name)
+    }
+
+    /// Whether a node may follow a group of the directory that a recovery has given up.
+    fn has_missed_recovery(&mut self, node: &str) -> bool {
+        let generation = self.directory().position().0;
+        if generation == 0 {
+            return false;
+        }
+
+        let remote = self.remotes.iter_mut().find(|remote| remote.name == node);
+        let log = remote.and_then(|remote| remote.directory(&DirectoryLog::default()).ok());
+        log.is_none_or(|log| log.directory().position().0 < generation)
     }
 
     fn ask_all(&mut self) -> Vec<Seen> {

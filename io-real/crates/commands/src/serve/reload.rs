@@ -342,10 +342,12 @@ impl Live {
         let has_other_webhooks = config.may_send_webhooks() != self.config.may_send_webhooks()
             || config.holds_webhooks() != self.config.holds_webhooks();
         let has_other_tenants = old.ne(new) || has_other_webhooks;
+        let has_other_refusals =
+            config.withdrawn != self.config.withdrawn || config.generation() != self.config.generation();
         if has_other_nodes {
             let names: Vec<&str> = config.nodes.iter().map(|node| node.name.as_str()).collect();
             info!(nodes = ?names, "the directory has changed the trusted nodes");
-        } else if !has_other_tenants && config.withdrawn == self.config.withdrawn {
+        } else if !has_other_tenants && !has_other_refusals {
             self.config.is_restored = config.is_restored;
             return Ok(());
         }

@@ -71,7 +71,10 @@ impl Config {
         if old.as_ref() == Some(&new) {
             return Ok(());
         }
-        disk::replace_file(&self.begun_file(), format!("{}\n", serde_json::to_string(&new)?).as_bytes())
+
+        // A restore may run as another user than the node.
+        let line = format!("{}\n", serde_json::to_string(&new)?);
+        disk::replace_readable_file(&self.begun_file(), line.as_bytes())
     }
 
     /// Whether the absence of this replica's file means that it is lost or not mounted, and not that the replica is new.

@@ -39,6 +39,7 @@ pub mod webhooks;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tigerchat_core::directory::Directory;
 use tigerchat_core::edge::Regions;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::membership::Members;
@@ -89,6 +90,8 @@ pub struct Config {
     placed: usize,
     /// The keys that the adopted directory has withdrawn, with those of its removed nodes.
     pub withdrawn: Vec<[u8; 32]>,
+    /// The directory that was adopted when its generation began.
+    adopted: Arc<Directory>,
     /// The tenants of the file that other nodes contradict. [`Self::adopt`] leaves them out.
     pub disputed: Vec<TenantId>,
     /// Whether a restore has made this cluster. `None` if this node has no marker, and has not learned it from other nodes.
@@ -148,6 +151,7 @@ impl Config {
             placed: 0,
             regions: None,
             withdrawn: Vec::new(),
+            adopted: Arc::default(),
         };
         if config.nodes.iter().all(|node| node.replica.is_none())
             && !config.last_directory().directory().exists()

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a key that the directory has withdrawn is not trusted, whatever the file lists.
 
+use std::sync::Arc;
+
 use tigerchat_core::directory::{Directory, KnownKey, NodeEntry, NodeState, PeerEntry};
 use tigerchat_core::types::ReplicaId;
 use tigerchat_runtime::crypto::signing::PublicKey;
@@ -46,7 +48,15 @@ impl Config {
             directory.nodes.values().filter(|it| it.state == NodeState::Removed && directory.is_extended());
         self.withdrawn =
             removed.flat_map(|it| &it.keys).chain(&directory.roster.withdrawn).copied().collect();
+        if directory.position().0 != self.generation() {
+            self.adopted = Arc::new(directory.clone());
+        }
         self.adopt_tenants(directory);
+    }
+
+    /// The generation of the adopted directory.
+    pub fn generation(&self) -> u64 {
+        self.adopted.position().0
     }
 
     /// The nodes of the file, with their current replica ids.

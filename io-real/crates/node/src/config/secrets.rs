@@ -51,9 +51,8 @@ impl Config {
 
     /// The identity of `old`, with the keys that are trusted and withdrawn now.
     pub fn renew(&self, old: &Credentials) -> Arc<Credentials> {
-        Arc::new(
-            old.with_nodes(self.nodes.iter().map(Node::trusted).collect()).with_withdrawn(&self.withdrawn),
-        )
+        let credentials = old.with_nodes(self.nodes.iter().map(Node::trusted).collect());
+        Arc::new(credentials.with_withdrawn(&self.withdrawn).with_directory(&self.adopted))
     }
 
     /// Like [`Self::credentials`], for fetching the directory, which may be all that lists this node's key.
@@ -68,7 +67,7 @@ impl Config {
         let (name, signer) = (&self.node.name, self.signer(overrides)?);
         let nodes = self.nodes.iter().map(Node::trusted).collect();
         let credentials = Credentials::new(self.cluster, name.clone(), signer, nodes, security == "signed");
-        Ok(Some(Arc::new(credentials.with_withdrawn(&self.withdrawn))))
+        Ok(Some(Arc::new(credentials.with_withdrawn(&self.withdrawn).with_directory(&self.adopted))))
     }
 
     /// The file of the node's key, unless the environment replaces it.

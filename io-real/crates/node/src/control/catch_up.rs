@@ -7,13 +7,13 @@ use std::time::Duration;
 use litemap::LiteMap;
 use tigerchat_core::directory::health::Fact;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_runtime::crypto::signing::PublicKey;
 use tigerchat_runtime::error::numbered;
 use tigerchat_runtime::net::error::LinkError;
 
 use super::client::{Remote, each};
 use super::copies::CopyRequest;
 use super::protocol::Request;
-use super::withdrawal::KeyAnswers;
 use super::{Control, locked};
 use crate::audit::actions::Cursor;
 use crate::config::known_keys::KnownKeys;
@@ -28,12 +28,22 @@ struct Supplied {
     keys: KnownKeys,
 }
 
+/// What this node presents to others. Their refusals say nothing about another key or generation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Presented {
+    key: PublicKey,
+    generation: u64,
+}
+
 impl Control {
+    fn presented(&self) -> Presented {
+        let credentials = &self.current().credentials;
+        Presented { key: credentials.signer.public(), generation: credentials.generation() }
+    }
+
     pub(super) fn catch_up(&self) {
         let (mut supplied, mut opening) = (LiteMap::<String, Supplied>::new(), None);
-        let mut is_scanned = false;
-        let mut key = self.current().credentials.signer.public();
-        let mut key_answers = KeyAnswers::default();
+        let (mut is_scanned, mut withdrawn_by) = (false, Vec::new());
         for round in 0..=usize::MAX {
             if self.keeps_copies() {
                 if let Ok(Some(directory)) = self.directory() {
@@ -45,10 +55,9 @@ impl Control {
                     supplied.clear();
                 }
             }
+            let presented = self.presented();
             let mut asked = self.witnesses();
-            let is_listed = |name: &str| asked.iter().any(|remote| remote.name == name);
-            supplied.retain(|name, _| is_listed(name));
-            key_answers.retain(is_listed);
+            supplied.retain(|name, _| asked.iter().any(|remote| remote.name == *name));
             let next = round.checked_rem(asked.len()).map(|at| asked[at].name.clone());
             asked
                 .retain(|remote| Some(&remote.name) == next.as_ref() || !supplied.contains_key(&remote.name));
@@ -59,19 +68,20 @@ impl Control {
             // A connection that the other node does not keep counts toward a limit that edges of one name share.
             drop(asked);
             for (name, answer) in answers {
-                key_answers.note(&name, answer.as_ref().err());
-                if let Ok(answer) = answer {
-                    supplied.insert(name, answer);
+                match answer {
+                    Ok(answer) => {
+                        withdrawn_by.retain(|(node, _)| *node != name);
+                        supplied.insert(name, answer);
+                    }
+                    Err(LinkError::Withdrawn) if withdrawn_by.iter().all(|(node, _)| *node != name) => {
+                        withdrawn_by.push((name, presented));
+                    }
+                    Err(_) => {}
                 }
             }
-
-            // A rotation may have finished during this round.
-            let current_key = self.current().credentials.signer.public();
-            if std::mem::replace(&mut key, current_key) != current_key {
-                key_answers = KeyAnswers::default();
-            }
-            self.report_withdrawal(&key_answers);
-
+            // A rotation or a promotion may have finished since.
+            withdrawn_by.retain(|(_, refused)| *refused == self.presented());
+            self.report_withdrawal(withdrawn_by.first().map(|(node, _)| node.as_str()));
             let reports: Vec<&KnownKeys> = supplied.values().map(|it| &it.keys).collect();
             let needed = self.current().config.confirmations();
             self.update_keys(&|keys| keys.add_confirmed(&reports, needed));
@@ -82,14 +92,7 @@ impl Control {
     }
 
     /// Nodes that were removed while they were down can still have a quorum of the replicas from before a recovery.
-    fn report_withdrawal(&self, answers: &KeyAnswers) {
-        let by = if answers.has_withdrawal() {
-            let Ok(directory) = self.directory() else { return };
-            answers.withdrawn_by(&directory.unwrap_or_default())
-        } else {
-            None
-        };
-
+    fn report_withdrawal(&self, by: Option<&str>) {
         let before = locked(&self.report).facts.insert("key", Vec::from_iter(by.map(|_| Fact::KeyWithdrawn)));
         if let Some(peer) = by.filter(|_| before.is_none_or(|facts| facts.is_empty())) {
             let cause = numbered(ErrorCode::PeerDistrustsUs, &LinkError::Withdrawn);

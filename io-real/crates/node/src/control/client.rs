@@ -1,6 +1,6 @@
 //! Calls to the control service of other nodes, by operators and by nodes.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
 
 use data_encoding::BASE64;
@@ -245,10 +245,13 @@ pub fn learn_directory(config: &mut Config, credentials: &mut Arc<Credentials>) 
     adopt_directory(config, credentials, newest);
 
     if cached.directory().has_forked_since(log.directory()) {
-        tracing::warn!(
-            "the nodes that answer have missed a promotion or recovery that this operator has seen, so their data is not \
-             used: start the other nodes, or see \"Clients know a later history\" in docs/operating/recovery.md"
-        );
+        static WARNING: Once = Once::new();
+        WARNING.call_once(|| {
+            tracing::warn!(
+                "the nodes that answer have missed a promotion or recovery that this operator has seen, so their data \
+                 is outdated: start the other nodes, or if those are lost, run `tigerctl recover`"
+            );
+        });
         return cached;
     }
     log

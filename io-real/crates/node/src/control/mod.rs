@@ -43,7 +43,6 @@ mod service;
 mod store;
 mod survey;
 mod upload;
-mod withdrawal;
 mod witness;
 
 use std::io;

@@ -1,13 +1,14 @@
 //! Creation of files and folders that only their owner can read, with names that survive a power failure.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::platform;
 
 const FILE_MODE: u32 = 0o600;
+const READABLE_MODE: u32 = 0o644;
 const FOLDER_MODE: u32 = 0o700;
 /// Appended to the name of a [`NewFile`] until it is complete.
 const PARTIAL: &str = ".tigerchat-partial";
@@ -143,7 +144,17 @@ fn busy(temporary: &Path) -> io::Error {
 
 /// Replaces a small file atomically and durably.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = tempfile::NamedTempFile::new_in(folder_of(path))?;
+    replace_with(tempfile::NamedTempFile::new_in(folder_of(path))?, path, bytes)
+}
+
+/// Like [`replace_file`], for a file without secrets that another user must be able to read.
+pub fn replace_readable_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let file = tempfile::NamedTempFile::new_in(folder_of(path))?;
+    file.as_file().set_permissions(Permissions::from_mode(READABLE_MODE))?;
+    replace_with(file, path, bytes)
+}
+
+fn replace_with(mut file: tempfile::NamedTempFile, path: &Path, bytes: &[u8]) -> io::Result<()> {
     io::Write::write_all(&mut file, bytes)?;
     file.as_file().sync_all()?;
     file.persist(path)?;
@@ -152,9 +163,7 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::Permissions;
     use std::io::Write as _;
-    use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
 

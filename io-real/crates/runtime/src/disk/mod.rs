@@ -52,7 +52,7 @@ pub use self::data_file::{
 use self::fault_log::FaultLog;
 pub use self::files::{
     NewFile, create_private_folder, flush_folder_of, folder_of, private_file, private_folder, replace_file,
-    with_suffix,
+    replace_readable_file, with_suffix,
 };
 pub use self::identity::identity;
 pub use self::reader::{DirectReader, open_read_only};

@@ -3,6 +3,9 @@
 //! A node's certificate is self-signed and derived from its key at start. A peer is trusted because its public key is in
 //! the configuration and it signs the handshake with that key; issuers and dates play no part. The certificate names the
 //! cluster, so that a node of another cluster can be told from a node with an unknown key.
+//!
+//! A client names the generation of its directory. A node from before a recovery or promotion may have removed the very
+//! nodes that continue the cluster, so it refuses those without saying that their keys are withdrawn.
 
 use std::sync::{Arc, OnceLock};
 
@@ -10,12 +13,13 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate};
+use rustls::server::{ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, ClientConnection, Connection, DigitallySignedStruct,
     DistinguishedName, Error, PeerIncompatible, ServerConfig, ServerConnection, SignatureScheme,
 };
+use tigerchat_core::directory::Directory;
 use tigerchat_core::link::{Grant, Peer, Rejection};
 use tigerchat_core::order;
 use tigerchat_core::types::ClusterId;
@@ -26,6 +30,9 @@ use crate::crypto::signing::{PublicKey, Signer};
 
 /// The DER encoding of an Ed25519 SubjectPublicKeyInfo, up to the key (RFC 8410).
 const ED25519_SPKI: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
+
+/// The start of the ALPN name that has the client's generation. No server selects it, and older ones ignore it.
+const GENERATION: &str = "tigerchat-generation/";
 
 /// A node that the configuration lists.
 #[derive(Clone, Debug)]
@@ -46,6 +53,8 @@ pub struct Credentials {
     nodes: Vec<TrustedNode>,
     /// The keys whose holders are told that they will never be accepted again.
     withdrawn: Vec<[u8; 32]>,
+    /// The directory that has withdrawn them. Only its generation is kept current.
+    directory: Arc<Directory>,
     certificate: Arc<CertifiedKey>,
     provider: Arc<CryptoProvider>,
 }
@@ -84,18 +93,42 @@ impl Credentials {
         });
         // The same strength again. With P-384, each control connection would stall the event loop for milliseconds.
         order::sort_by_key(&mut provider.kx_groups, |group| group.name() != rustls::NamedGroup::X25519);
-        let (withdrawn, provider) = (Vec::new(), Arc::new(provider));
-        Self { cluster, name, signer, wants_signatures, nodes, withdrawn, certificate, provider }
+        Self {
+            cluster,
+            name,
+            signer,
+            wants_signatures,
+            nodes,
+            withdrawn: Vec::new(),
+            directory: Arc::default(),
+            certificate,
+            provider: Arc::new(provider),
+        }
     }
 
     /// The same identity with other trusted nodes.
     pub fn with_nodes(&self, nodes: Vec<TrustedNode>) -> Self {
         Self::new(self.cluster, self.name.clone(), self.signer.clone(), nodes, self.wants_signatures)
             .with_withdrawn(&self.withdrawn)
+            .with_directory(&self.directory)
     }
 
     pub fn with_withdrawn(self, keys: &[[u8; 32]]) -> Self {
         Self { withdrawn: keys.into(), ..self }
+    }
+
+    pub fn with_directory(self, directory: &Arc<Directory>) -> Self {
+        Self { directory: Arc::clone(directory), ..self }
+    }
+
+    /// The generation of the directory, which each of its recoveries raises.
+    pub fn generation(&self) -> u64 {
+        self.directory.position().0
+    }
+
+    /// Whether a directory of this generation would replace ours.
+    fn yields_to(&self, generation: u64) -> bool {
+        generation > self.generation() && !self.directory.has_given_up(generation)
     }
 
     /// The node that holds `key`, if it is trusted.
@@ -114,25 +147,34 @@ fn certificate_name(cluster: ClusterId) -> String {
 pub(crate) struct PinnedKeys {
     credentials: Arc<Credentials>,
     presented: OnceLock<PublicKey>,
+    /// The generation that a client has named. It is not authentic, and only chooses between two refusals.
+    generation: OnceLock<u64>,
 }
 
 /// Starts the side of a handshake that connects, or the side that accepts. Sessions are never resumed, so every connection
 /// is checked against the current configuration.
 pub(crate) fn handshake(credentials: &Arc<Credentials>, connects: bool) -> (Connection, Arc<PinnedKeys>) {
-    let pinned = Arc::new(PinnedKeys { credentials: Arc::clone(credentials), presented: OnceLock::new() });
-    let certificate = Arc::new(SingleCertAndKey::from(Arc::clone(&credentials.certificate)));
+    let pinned = Arc::new(PinnedKeys {
+        credentials: Arc::clone(credentials),
+        presented: OnceLock::new(),
+        generation: OnceLock::new(),
+    });
     let (provider, versions) = (Arc::clone(&credentials.provider), [&rustls::version::TLS13]);
     let connection = if connects {
         ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions).and_then(|builder| {
             let builder = builder.dangerous().with_custom_certificate_verifier(pinned.clone());
+            let certificate = Arc::new(SingleCertAndKey::from(Arc::clone(&credentials.certificate)));
             let mut config = builder.with_client_cert_resolver(certificate);
+            if let generation @ 1.. = credentials.generation() {
+                config.alpn_protocols.push(format!("{GENERATION}{generation}").into_bytes());
+            }
             (config.resumption, config.enable_sni) = (rustls::client::Resumption::disabled(), false);
             ClientConnection::new(Arc::new(config), pinned.cluster_name()).map(Connection::from)
         })
     } else {
         ServerConfig::builder_with_provider(provider).with_protocol_versions(&versions).and_then(|builder| {
             let mut config =
-                builder.with_client_cert_verifier(pinned.clone()).with_cert_resolver(certificate);
+                builder.with_client_cert_verifier(pinned.clone()).with_cert_resolver(pinned.clone());
             (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
             ServerConnection::new(Arc::new(config)).map(Connection::from)
         })
@@ -182,9 +224,11 @@ impl PinnedKeys {
         if rustls::client::verify_server_name(&certificate, &self.cluster_name()).is_err() {
             return Err(CertificateError::ApplicationVerificationFailure.into());
         }
+
+        let is_outdated = self.generation.get().is_some_and(|it| self.credentials.yields_to(*it));
         match self.credentials.peer(&key) {
             Some(_) => Ok(()),
-            None if self.credentials.withdrawn.contains(&key.to_bytes()) => {
+            None if !is_outdated && self.credentials.withdrawn.contains(&key.to_bytes()) => {
                 Err(CertificateError::Revoked.into())
             }
             None => Err(CertificateError::UnknownIssuer.into()),
@@ -242,6 +286,16 @@ impl ServerCertVerifier for PinnedKeys {
     }
 
     handshake_signatures!();
+}
+
+impl ResolvesServerCert for PinnedKeys {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let parse = |name| str::from_utf8(name).ok()?.strip_prefix(GENERATION)?.parse().ok();
+        if let Some(generation) = hello.alpn().into_iter().flatten().find_map(parse) {
+            self.generation.get_or_init(|| generation);
+        }
+        Some(Arc::clone(&self.credentials.certificate))
+    }
 }
 
 impl ClientCertVerifier for PinnedKeys {

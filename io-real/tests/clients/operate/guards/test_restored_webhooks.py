@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import stat
 
 import pytest
 
@@ -190,6 +191,7 @@ def test_a_restored_sole_voter_waits_for_its_volume_at_its_first_start(tmp_path,
     back_up(tmp_path, receiver, shards)
     with Site(tmp_path / "copy", "ae") as copy:
         restore(tmp_path, "--config", config(copy, "a"))
+        assert (copy["a"].folder / "a.begun").stat().st_mode & stat.S_IROTH, "the node may run as another user"
         volume = copy["a"].folder / "data"
         volume.rename(tmp_path / "unmounted")
 

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tigerchat_core::directory::{Directory, Observed, ShardEntry, SplitStage};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::order::{self, Collect as _};
+use tigerchat_core::shard::lineage::ID_STRIDE;
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::types::ShardId;
 use tigerchat_node::control::client::{Remote, each};
@@ -169,11 +170,17 @@ fn of_sole_shard(nodes: &[Seen], named: Option<&str>) -> Vec<Source> {
     let leader = primary(nodes).map(|(node, _)| &node.name);
     let nodes = nodes.iter().filter(|node| named.map_or(node.replica_id.is_some(), |name| name == node.name));
     let sources = nodes.map(|node| Source {
-        is_current: leader.is_some() && node.replica().is_some_and(|replica| replica.is_caught_up()),
+        is_current: leader.is_some() && is_current(node),
         is_preferred: false,
         leads: leader == Some(&node.name),
         commit: node.replica().map(|replica| replica.commit),
         node: Reverse(node.name.clone()),
     });
     sources.collect()
+}
+
+/// Whether the replica of a node without a directory has caught up, and is not from before a recovery that we know.
+fn is_current(node: &Seen) -> bool {
+    let recoveries = node.replica_id.unwrap_or(0) / ID_STRIDE;
+    node.replica().is_some_and(|replica| replica.is_caught_up() && replica.id / ID_STRIDE >= recoveries)
 }

@@ -110,7 +110,11 @@ pub(in crate::ctl) fn recover_directory(fleet: &mut Fleet, node: &str) -> Result
 }
 
 /// Repeats the order of a promotion to a lost node that cannot learn of it from the promoted nodes.
-pub(in crate::ctl) fn repeat_if_refused(fleet: &mut Fleet, node: &str) -> Result<(), FleetError> {
+pub(in crate::ctl) fn repeat_if_refused(
+    fleet: &mut Fleet,
+    node: &str,
+    is_dry_run: bool,
+) -> Result<(), FleetError> {
     let remote = fleet.remotes.iter_mut().find(|remote| remote.name == node);
     let Some(old) = remote.and_then(|remote| remote.directory(&DirectoryLog::default()).ok()) else {
         return Ok(());
@@ -118,6 +122,13 @@ pub(in crate::ctl) fn repeat_if_refused(fleet: &mut Fleet, node: &str) -> Result
 
     let log = fleet.log().clone();
     match log.directory().recovery_refused_by(old.directory()) {
+        Some(_) if is_dry_run => {
+            let cause = format!(
+                "node {node} has removed the active region, and still serves: only a rejoin without --dry-run stops it. \
+                 That asks before it changes any file"
+            );
+            Err(FleetError::Refused(ErrorCode::RegionNotReady, cause))
+        }
         Some(recovery) => send_order(fleet, node, &Order::of(recovery, log.directory()), &log),
         None => Ok(()),
     }

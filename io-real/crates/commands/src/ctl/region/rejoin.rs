@@ -62,7 +62,7 @@ fn await_stop(fleet: &mut Fleet, args: &Rejoin) -> Result<Vec<String>, FleetErro
     fleet.poll(*args.region.wait.timeout, &mut |fleet| {
         let survey = survey_of(&fleet.survey());
         for node in rejoin::unaware_nodes(fleet.directory(), &survey, version) {
-            orders::repeat_if_refused(fleet, &node.name)?;
+            orders::repeat_if_refused(fleet, &node.name, args.choices.dry_run)?;
         }
 
         match rejoin::stopped_nodes(fleet.directory(), &survey, &args.region.name, version) {
