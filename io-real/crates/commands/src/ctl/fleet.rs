@@ -194,10 +194,11 @@ impl Fleet {
         let rank =
             |report: &NodeReport| (report.version, report.replicas.first().map(|replica| replica.view));
         let nodes = self.survey();
-        let claims =
-            self.current(&nodes).filter(|node| node.status.as_ref().is_some_and(|status| status.coordinates));
-        let name = claims.max_by_key(|node| node.report.as_ref().map(rank))?.name.clone();
-        (!self.has_missed_recovery(&name)).then_some(name)
+        let coordinates = |node: &&Seen| node.status.as_ref().is_some_and(|status| status.coordinates);
+        let mut claims: Vec<&Seen> = self.current(&nodes).filter(coordinates).collect();
+
+        claims.retain(|node| !self.has_missed_recovery(&node.name));
+        claims.into_iter().max_by_key(|node| node.report.as_ref().map(rank)).map(|node| node.name.clone())
     }
 
     /// Whether a node may follow a group of the directory that a recovery has given up.

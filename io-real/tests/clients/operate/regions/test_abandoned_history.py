@@ -129,6 +129,8 @@ def test_the_nodes_that_a_recovery_gave_up_get_no_change_and_stop_nobody(tmp_pat
         assert bodies(site, "a") == ["one", "two", "three"]
         assert REMOVED not in site["a"].log.read_text()
 
+        site.ctl("rebalance", "--step-pause", "700ms")
+
 
 def test_a_backup_from_before_a_recovery_is_not_current_without_a_directory(tmp_path):
     with Fragile(tmp_path / "cluster") as site:
