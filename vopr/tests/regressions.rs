@@ -496,3 +496,8 @@ fn a_node_that_boots_during_a_pause_checks_its_clock_before_it_opens_replicas() 
 fn a_reaction_stays_removed_in_a_region_that_has_dropped_the_erasure_of_its_removal() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_073_004_160).unwrap()), None);
 }
+
+#[test]
+fn the_operator_replays_no_webhook_event_whose_ledger_has_expired_under_release_2() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_073_020_928).unwrap()), None);
+}

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
+use tigerchat_core::shard::map::SYSTEM;
 use tigerchat_core::types::TenantId;
+use tigerchat_core::vsr::replica::Replica;
+use tigerchat_core::wire::rooms::{KIND_ROOM, ROOMS_RELEASE};
 use tigerchat_core::wire::webhooks::{Order, Row, State, control_room};
 
 use super::{NAME, Webhooks};
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::webhooks::{EntryId, WebhookEvent};
+use crate::observe::observer::read_room;
 use crate::workload::tenants;
 use crate::world::{SHARD, World};
 
@@ -58,8 +62,13 @@ impl World<'_> {
 
     /// Skips a poisoned event that is failing, or replays one that is skipped. Returns whether an order is in progress.
     pub(super) fn order_webhook(&mut self, state: State) -> bool {
-        let (webhooks, is_skip) = (self.webhooks(), state == State::Failing);
-        let ledgers = webhooks.ledgers.iter().filter(|((shard, _), _)| *shard == SHARD);
+        let is_skip = state == State::Failing;
+        let expired = if is_skip { Vec::new() } else { self.expired_ledgers() };
+        let webhooks = self.webhooks();
+        let ledgers = webhooks
+            .ledgers
+            .iter()
+            .filter(|((shard, tenant), _)| *shard == SHARD && !expired.contains(tenant));
         let mut rows =
             ledgers.flat_map(|(&(_, tenant), ledger)| ledger.rows.iter().map(move |row| (tenant, row)));
         let found = rows.find(|(tenant, row)| {
@@ -74,6 +83,26 @@ impl World<'_> {
         self.observe_client(ClientEvent::Webhook(WebhookEvent::Ordered { entry, is_skip }));
         self.submit_as_operator(Some(command));
         true
+    }
+
+    /// The tenants whose skipped events `tigerctl` cannot list. Only under release 2 does a shard's default retention
+    /// remove a ledger.
+    fn expired_ledgers(&self) -> Vec<TenantId> {
+        let primary = self.primary_of(SHARD).and_then(|place| self.replica(place));
+        let Some(chat) = primary.map(Replica::machine).filter(|it| it.release() == ROOMS_RELEASE) else {
+            return Vec::new();
+        };
+
+        let mut blocks = self.blocks_of(SHARD);
+        let has_expired = |tenant: &TenantId| {
+            let mut has_ledger = false;
+            read_room(chat, (SYSTEM, &control_room(*tenant, NAME)), &mut blocks, |entry| {
+                has_ledger |= entry.kind == KIND_ROOM;
+            });
+            !has_ledger
+        };
+        let ledgers = self.users.webhooks.iter().flat_map(|it| it.ledgers.keys());
+        ledgers.map(|(_, tenant)| *tenant).filter(has_expired).collect()
     }
 }
 
