@@ -501,3 +501,8 @@ fn a_reaction_stays_removed_in_a_region_that_has_dropped_the_erasure_of_its_remo
 fn the_operator_replays_no_webhook_event_whose_ledger_has_expired_under_release_2() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_073_020_928).unwrap()), None);
 }
+
+#[test]
+fn a_repeated_demotion_does_not_admit_a_user_who_was_removed_after_the_plan() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_073_028_330).unwrap()), None);
+}

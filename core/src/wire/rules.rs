@@ -107,7 +107,7 @@ pub(crate) struct Rules {
     /// A file can be removed from its message, reactions are listed with their users, and erased replies are not counted.
     pub(crate) content: bool,
     /// The commands that repair a shard after a fork are executed. A profile has the time of its last change, and the
-    /// first shard remembers the end of a block.
+    /// first shard remembers the end of a block. A repeated demotion gives no right.
     pub(crate) repairs: bool,
     /// Deleted users are marked, deletions have options, direct rooms have successors, a user can leave a group, reports
     /// can quote, and blocks apply to a group's messages.

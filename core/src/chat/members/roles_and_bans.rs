@@ -15,6 +15,7 @@ use crate::errors::ErrorCode;
 use crate::store::rows::Source;
 use crate::wire::chat::{Outcome, Publish};
 use crate::wire::people::REPORTS;
+use crate::wire::people::repair::{OPERATOR, is_repeat};
 use crate::wire::rooms::{Role, RoomKind, Variant};
 
 /// A request to change a user's role, mute, or both.
@@ -81,6 +82,7 @@ impl Chat {
         let change = RoleChange { old, new, is_own, only_adds, mutes };
         self.check_role_change(turn, id, actor, change)?;
         self.check_deciding_region(turn, id, change)?;
+        self.check_repeated_demotion(turn, entry, id, change)?;
 
         let appoints = variant == Some(Variant::AppointsOwner);
         let is_due = || self.is_last_owner(&mut Source::fetched(), id, actor.member.as_ref());
@@ -221,6 +223,21 @@ impl Chat {
 
     fn clear_personal(&mut self, id: RoomId, user: &str, feed: &mut Vec<u8>) {
         self.change_personal(id, user, feed, &|it| *it = it.after_deletion());
+    }
+
+    /// Refuses the repeat of a lost demotion that would now give a right, because the user was removed, banned or
+    /// demoted further after the operator's plan. Only an owner's successor is meant to gain one.
+    fn check_repeated_demotion(
+        &self,
+        turn: Turn,
+        entry: &Publish<'_>,
+        id: RoomId,
+        RoleChange { old, new, .. }: RoleChange,
+    ) -> Result<(), ErrorCode> {
+        let is_repeated = turn.rules.repairs && entry.user == OPERATOR && is_repeat(entry.key);
+        let silences = (old, new) == (Role::None, Role::Reader) && self.details(id).kind() == RoomKind::Open;
+        let raises = new.is_member() && new > old && new != Role::Owner && !silences;
+        if is_repeated && raises { Err(ErrorCode::ExpectationFailed) } else { Ok(()) }
     }
 
     /// Owners change anyone, and moderators those below them. Anyone may step down, and join an open room.

@@ -8,13 +8,13 @@ use alloc::vec::Vec;
 
 use zerocopy::IntoBytes as _;
 
-use super::rooms::{Case, IMMUTABLE, OPERATOR};
+use super::rooms::{Case, IMMUTABLE};
 use super::{Order, Planner, Unreadable, Verdict};
 use crate::edge::without_file;
 use crate::wire::attachments::{AttachmentId, FileRemoval};
 use crate::wire::chat::{JSON, Publish};
 use crate::wire::people::person_id;
-use crate::wire::people::repair::{RepairQuery, admin_command};
+use crate::wire::people::repair::{OPERATOR, RepairQuery, admin_command};
 use crate::wire::rooms::{Action, Change, Guard, KIND_EDIT, Subject, fingerprint};
 
 impl Planner<'_> {

@@ -6,13 +6,13 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
-use super::rooms::{Case, OPERATOR};
+use super::rooms::Case;
 use super::{Planner, Step, Unreadable, Verdict};
 use crate::chat::lost::{LostChange, LostKind};
 use crate::shard::lineage::ForkPoint;
 use crate::types::TenantId;
 use crate::wire::codec::Malformed;
-use crate::wire::people::repair::member_body;
+use crate::wire::people::repair::{OPERATOR, member_body};
 use crate::wire::rooms::{Change, Role};
 
 const SECOND: u64 = 1_000_000_000;

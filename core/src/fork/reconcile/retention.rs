@@ -6,12 +6,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::rooms::OPERATOR;
 use super::{Order, Planner, Step, Unreadable, Verdict, Witness};
 use crate::chat::lost::{LostChange, LostKind};
 use crate::types::{ShardId, TenantId};
 use crate::wire::chat::{Command, Query};
-use crate::wire::people::repair::FITS;
+use crate::wire::people::repair::{FITS, OPERATOR};
 use crate::wire::retention::{FOREVER, INHERITED, Policy, Retain, Retained};
 use crate::wire::rooms::{Asker, Subject};
 

@@ -13,7 +13,9 @@ use crate::types::ShardId;
 use crate::wire::chat::{Erase, JSON, KIND_MESSAGE, Key, MessageEvent, Publish, Query};
 use crate::wire::codec::Malformed;
 use crate::wire::global::Entry;
-use crate::wire::people::repair::{FITS, Repair, RepairQuery, Standing, admin_command, take};
+use crate::wire::people::repair::{
+    FITS, OPERATOR, REPEATED, Repair, RepairQuery, Standing, admin_command, is_repeat, take,
+};
 use crate::wire::rooms::{
     Action, Asker, Change, Guard, KIND_MEMBER, KIND_ROOM, Settings, Subject, Variant,
     encode_operators_erasure,
@@ -22,13 +24,9 @@ use crate::wire::rooms::{
 pub(super) const GONE: Verdict = Verdict::LeftOut("the room has been deleted since");
 pub(super) const IMMUTABLE: Verdict = Verdict::LeftOut("the room has become immutable");
 
-/// The author of repeated changes.
-pub(super) const OPERATOR: &str = "operator";
 /// The shard takes an erasure under its entry's author for that user's own, and would check their rights.
 const OTHER_OPERATOR: &str = "cluster-operator";
 const PAGE: u64 = 200;
-/// The end of a repeated change's key. Its author is no evidence, because a backend may have the same name.
-const REPEATED: [u8; 4] = *b"redo";
 
 /// A lost change, and its room as it is now.
 #[derive(Clone, Copy)]
@@ -199,7 +197,7 @@ impl Planner<'_> {
             let imported = entry.origin.filter(|_| id == Some(entry.key.0)).map(|(it, _)| it.id.stamp());
             if [KIND_MEMBER, KIND_ROOM].contains(&entry.kind) && !case.fork.has_kept(entry.op, entry.time) {
                 let body = serde_json::from_slice(entry.body).unwrap_or_default();
-                let is_repeated = entry.key.is_opaque() && entry.key.0.ends_with(&REPEATED);
+                let is_repeated = is_repeat(entry.key);
                 newer.decisions.push(Decision { author: entry.author.into(), body, imported, is_repeated });
             }
         })?;

@@ -57,6 +57,12 @@ impl Shard {
 
     #[track_caller]
     fn execute(&mut self, command: &[u8]) -> Outcome {
+        let outcome = self.try_execute(command);
+        assert_eq!(outcome.error, None);
+        outcome
+    }
+
+    fn try_execute(&mut self, command: &[u8]) -> Outcome {
         self.disk.flush(&mut self.chat, self.op + 1);
         self.op += 2;
         let at = At { op: self.op, index: 0, time: time_of(self.op) };
@@ -66,9 +72,7 @@ impl Shard {
         let mut reply = Vec::new();
         self.feed.clear();
         self.chat.apply(at, 1, command, &mut reply, &mut self.feed);
-        let outcome = Outcome::decode(&mut Reader::new(&reply)).unwrap();
-        assert_eq!(outcome.error, None);
-        outcome
+        Outcome::decode(&mut Reader::new(&reply)).unwrap()
     }
 
     #[track_caller]

@@ -13,10 +13,15 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::{DeletionMode, PeopleQuery, PersonChange, PersonId};
 use crate::pool::Full;
 use crate::types::{ClusterId, TenantId};
+use crate::wire::chat::Key;
 use crate::wire::codec::{Malformed, Put, Reader};
 use crate::wire::rooms::{Action, Context, Guard, Guarded, RoomCommand, Subject, flag};
 
 pub(crate) const FITS: &str = "a vector grows, and names are short";
+/// The author of repeated changes.
+pub(crate) const OPERATOR: &str = "operator";
+/// The end of a repeated change's key. Its author is no evidence, because a backend may have the same name.
+pub(crate) const REPEATED: [u8; 4] = *b"redo";
 /// The most rows in one answer.
 pub(crate) const ROWS_MAX: u32 = 128;
 /// The most users whose remains are searched at once.
@@ -119,6 +124,11 @@ impl Comparison {
 /// Reads a value of a fixed size.
 pub(crate) fn take<T: FromBytes>(fields: &mut Reader<'_>) -> Result<T, Malformed> {
     T::read_from_bytes(fields.take(size_of::<T>())?).map_err(|_| Malformed)
+}
+
+/// Whether the entry with this key repeats a lost change.
+pub(crate) fn is_repeat(key: Key) -> bool {
+    key.is_opaque() && key.0.ends_with(&REPEATED)
 }
 
 /// Encodes a command that has every right in its tenant.
