@@ -85,9 +85,8 @@ impl Chat {
         self.check_repeated_demotion(turn, entry, id, change)?;
 
         let appoints = variant == Some(Variant::AppointsOwner);
-        let is_due = || self.is_last_owner(&mut Source::fetched(), id, actor.member.as_ref());
-        if appoints && (old < Role::Member || !is_due()) {
-            return Err(ErrorCode::ExpectationFailed.into());
+        if appoints {
+            self.check_succession(id, actor, old)?;
         }
 
         if new.is_member() && !old.is_member() {
@@ -223,6 +222,12 @@ impl Chat {
 
     fn clear_personal(&mut self, id: RoomId, user: &str, feed: &mut Vec<u8>) {
         self.change_personal(id, user, feed, &|it| *it = it.after_deletion());
+    }
+
+    /// Checks that the actor is still the last owner, and that the successor is still a full member.
+    fn check_succession(&self, id: RoomId, actor: Actor, successor: Role) -> Result<(), ErrorCode> {
+        let is_due = || self.is_last_owner(&mut Source::fetched(), id, actor.member.as_ref());
+        if successor >= Role::Member && is_due() { Ok(()) } else { Err(ErrorCode::ExpectationFailed) }
     }
 
     /// Refuses the repeat of a lost demotion that would now give a right, because the user was removed, banned or
