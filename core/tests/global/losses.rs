@@ -101,6 +101,14 @@ fn members_and_settings_come_back_after_their_entries_have_expired() {
     }
 }
 
+/// Three regions, of which `ap` keeps only three entries of a room.
+fn regions_with_short_history_in_ap() -> [Region; 3] {
+    let limits = Limits { room_messages: 3, ..Limits::tiny() };
+    let mut all = regions::<3>();
+    all[AP] = Region::new(NAMES[AP], harness_with(limits));
+    all
+}
+
 #[test]
 fn a_slower_peer_does_not_bring_back_text_whose_erasure_or_edit_was_dropped() {
     for (method, members, expected) in [
@@ -108,9 +116,7 @@ fn a_slower_peer_does_not_bring_back_text_whose_erasure_or_edit_was_dropped() {
         ("edit", json!({"seq": 2, "body": "third"}), json!(["a", "b"])),
         ("erase", json!({"seq": 3}), json!(["first", "a", "b"])),
     ] {
-        let limits = Limits { room_messages: 3, ..Limits::tiny() };
-        let all = &mut regions::<3>();
-        all[AP] = Region::new(NAMES[AP], harness_with(limits));
+        let all = &mut regions_with_short_history_in_ap();
         let empty = all[US].backup();
         create(all);
         assert_eq!(all[EU].send("ada", "first"), 2);
@@ -127,9 +133,7 @@ fn a_slower_peer_does_not_bring_back_text_whose_erasure_or_edit_was_dropped() {
 
 #[test]
 fn a_reaction_stays_removed_if_the_erasure_of_its_removal_was_dropped() {
-    let limits = Limits { room_messages: 3, ..Limits::tiny() };
-    let all = &mut regions::<3>();
-    all[AP] = Region::new(NAMES[AP], harness_with(limits));
+    let all = &mut regions_with_short_history_in_ap();
     let empty = all[US].backup();
     create(all);
     assert_eq!(all[EU].send("ada", "first"), 2);
