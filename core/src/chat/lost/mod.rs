@@ -30,6 +30,10 @@ use crate::wire::people::{PersonChange, person_id};
 use crate::wire::retention::Policy;
 use crate::wire::rooms::{Action, Change, RoomCommand, Subject};
 
+/// The end of the mute that stands for the restriction of a reader who has left. It is one second before that of a
+/// permanent mute, because a new role lifts only the former.
+pub(crate) const FORMER_READERS_END_S: u64 = u64::MAX / super::SECOND - 1;
+
 /// Receives the results of a search.
 pub trait ChangeSink {
     fn entry(&mut self, entry: &MessageEvent<'_>);
@@ -49,7 +53,7 @@ pub enum LostKind {
     Ban,
     /// The number is that of the room's remaining owners.
     Remove,
-    /// The number is its end in Unix seconds.
+    /// The number is its end in Unix seconds. A reader who has left counts as muted without end.
     Mute,
     /// The id is the blocker's.
     Block,

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 use serde_json::Value;
 
-use super::{LoggedErasure, LostChange, LostKind, Search};
+use super::{FORMER_READERS_END_S, LoggedErasure, LostChange, LostKind, Search};
 use crate::chat::ids::{Position, RoomId, Seq};
 use crate::chat::rows::messages::FILE_REMOVED;
 use crate::chat::tables::{self, records};
@@ -164,7 +164,7 @@ impl Search<'_> {
         touched.has_gap = self.log.fork_time.is_none();
         if touched.has_gap {
             chat.scan_roster(&mut source, id, &[], &mut |user, member| {
-                if member.row.role() == Role::Banned || member.row.muted_until.get() > chat.timestamp {
+                if member.row.role() == Role::Banned || member.row.shown_mute() > chat.timestamp {
                     touched.users.insert(user.into());
                 }
                 true
@@ -217,6 +217,9 @@ impl Search<'_> {
             }
             if standing.muted_until > self.chat.timestamp {
                 report(LostKind::Mute, user, standing.muted_until.get() / SECOND);
+            }
+            if standing.stays_reader > 0 {
+                report(LostKind::Mute, user, FORMER_READERS_END_S);
             }
         }
 

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use super::rooms::Case;
 use super::{Planner, Step, Unreadable, Verdict};
-use crate::chat::lost::{LostChange, LostKind};
+use crate::chat::lost::{FORMER_READERS_END_S, LostChange, LostKind};
 use crate::shard::lineage::ForkPoint;
 use crate::types::TenantId;
 use crate::wire::codec::Malformed;
@@ -26,6 +26,12 @@ pub(super) struct Member {
     user: String,
 }
 
+impl Member {
+    fn of(change: &LostChange) -> Self {
+        Self { tenant: change.tenant, room: change.room.clone(), user: change.user.clone() }
+    }
+}
+
 fn wanted_role(change: &LostChange) -> Result<Role, Unreadable> {
     match change.kind {
         LostKind::Ban => Ok(Role::Banned),
@@ -39,7 +45,7 @@ impl Planner<'_> {
     /// Judges by what the plan's earlier steps will leave, so that one file's demotion does not lift another's ban.
     pub(super) fn judge_member(&mut self, mut case: Case<'_>) -> Result<Verdict, Unreadable> {
         let change = case.change;
-        let member = Member { tenant: change.tenant, room: change.room.clone(), user: change.user.clone() };
+        let member = Member::of(change);
         if let Some(planned) = self.planned.get(&member) {
             case.now.role = planned.role;
             case.now.muted_until = planned.muted_until;
@@ -115,7 +121,14 @@ impl Planner<'_> {
         if seconds == 0 {
             return Ok(Verdict::LeftOut("it has ended"));
         }
-        if self.is_set_since(case, "muted")? {
+
+        // A lost departure is repeated as a backend's removal, which lets a former reader write.
+        let is_former_reader = end_s == FORMER_READERS_END_S;
+        let is_silenced = matches!(Role::from_code(case.now.role)?, Role::Banned | Role::Reader);
+        if is_former_reader && (is_silenced || case.now.stays_reader > 0) {
+            return Ok(Verdict::InForce);
+        }
+        if self.is_set_since(case, "muted")? || (is_former_reader && self.is_set_since(case, "role")?) {
             return Ok(Verdict::SET_SINCE);
         }
 
@@ -157,10 +170,7 @@ impl Planner<'_> {
         let mut appointed = Vec::new();
         for at in successors {
             let Some(case) = self.case(fork, changes[at])? else { continue };
-            let user = case.change.user.as_str();
-            let has_left = case.now.role == Role::None as u8
-                && self.newer(case)?.decisions.iter().any(|it| it.body["user"] == user);
-            if !has_left {
+            if self.can_succeed(case)? {
                 steps[at].verdict =
                     self.set_role(case, Role::Owner).with_note("the room would have no owner otherwise");
                 appointed.push(at);
@@ -178,5 +188,18 @@ impl Planner<'_> {
             steps[at].verdict = Verdict::Waits("the room would have no owner: appoint one".into());
         }
         Ok(())
+    }
+
+    /// A user who is banned, will be banned by the plan, or has left since the fork cannot become the owner.
+    fn can_succeed(&mut self, case: Case<'_>) -> Result<bool, Unreadable> {
+        let role = self.planned.get(&Member::of(case.change)).map_or(case.now.role, |it| it.role);
+        if role == Role::Banned as u8 {
+            return Ok(false);
+        }
+
+        let user = case.change.user.as_str();
+        let has_left = case.now.role == Role::None as u8
+            && self.newer(case)?.decisions.iter().any(|it| it.body["user"] == user);
+        Ok(!has_left)
     }
 }

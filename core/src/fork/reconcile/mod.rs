@@ -197,6 +197,9 @@ impl Verdict {
             ErrorCode::EpochMismatch | ErrorCode::RoomUnknown | ErrorCode::RoomDeleted => rooms::GONE,
             ErrorCode::RoomImmutable => rooms::IMMUTABLE,
             ErrorCode::PositionGone => Self::InForce,
+            ErrorCode::ExpectationFailed => {
+                Self::Waits("the room has changed since the plan: run the command again".into())
+            }
             _ => Self::Waits(format!("{} {}", error.code(), error.entry().message)),
         }
     }

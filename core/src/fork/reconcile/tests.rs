@@ -96,9 +96,13 @@ impl Shard {
     }
 
     fn set_role(&mut self, room: &str, role: Role) {
-        let body = member_body(ZED.user, "role", &format!(r#""{}""#, role.name()));
+        self.set_role_of(ZED.user, room, role);
+    }
+
+    fn set_role_of(&mut self, user: &str, room: &str, role: Role) {
+        let body = member_body(user, "role", &format!(r#""{}""#, role.name()));
         let entry = Publish { user: "admin", kind: KIND_MEMBER, body: body.as_bytes(), ..self.message(room) };
-        self.act(Action::Entry(entry, Change::Member { user: ZED.user, role: Some(role), mute_s: None }));
+        self.act(Action::Entry(entry, Change::Member { user, role: Some(role), mute_s: None }));
     }
 
     /// Zed joins and writes in a room of this name, blocks a user of this name, and adds a device.

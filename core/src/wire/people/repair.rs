@@ -288,6 +288,8 @@ pub(crate) struct Standing {
     pub(crate) is_home: u8,
     pub(crate) may_moderate: u8,
     pub(crate) role: u8,
+    /// The user has left as a reader, and so cannot write.
+    pub(crate) stays_reader: u8,
     pub(crate) joined: U64,
     pub(crate) muted_until: U64,
 }

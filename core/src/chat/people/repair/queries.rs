@@ -230,6 +230,7 @@ impl Chat {
             is_home: self.require_home(id).is_ok().into(),
             may_moderate: self.require_moderating_region(id).is_ok().into(),
             role: member.role() as u8,
+            stays_reader: member.has(tables::STAYS_READER).into(),
             joined: member.joined,
             muted_until: member.muted_until,
         }

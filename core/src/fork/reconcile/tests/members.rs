@@ -1,6 +1,7 @@
-//! Lost bans and demotions.
+//! Lost bans, demotions and departures.
 
 use super::*;
+use crate::wire::rooms::{Context, Guarded};
 
 fn keep_only_the_last_entry(shard: &mut Shard) {
     let rule = Retain { tenant: TENANT, room: "old", user: "admin", messages: Some(1), age_s: None };
@@ -55,4 +56,85 @@ fn a_repeated_demotion_undoes_no_removal_or_ban_from_after_the_plan() {
         assert_eq!(shard.try_execute(command).error, Some(ErrorCode::ExpectationFailed));
         assert_eq!(shard.role("team"), role);
     }
+}
+
+/// Zed leaves the open room `old`.
+fn leave(shard: &mut Shard) {
+    let body = member_body(ZED.user, "role", r#""none""#);
+    let entry = Publish { kind: KIND_MEMBER, body: body.as_bytes(), ..shard.message("old") };
+    let change = Change::Member { user: ZED.user, role: Some(Role::None), mute_s: None };
+    shard.execute(&users_command(Action::Entry(entry, change)));
+}
+
+fn users_command(action: Action<'_>) -> Vec<u8> {
+    let command = RoomCommand { context: Context::default(), action };
+    let mut bytes = Vec::new();
+    Guarded { terms: None, guard: None, command }.encode(&mut bytes).unwrap();
+    bytes
+}
+
+fn can_write(shard: &mut Shard) -> bool {
+    let command = users_command(Action::Plain(Command::Publish(shard.message("old"))));
+    shard.try_execute(&command).error.is_none()
+}
+
+/// The witness of zed's demotion and departure, of which the fork has kept the first `kept`, and the recovered shard.
+fn lose_a_readers_departure(kept: usize) -> (Witness, Shard) {
+    let changes: [fn(&mut Shard); 2] = [|it| it.set_role("old", Role::Reader), leave];
+    let mut old = Shard::new(4);
+    let mut shard = Shard::new(4);
+    for change in &changes[..kept] {
+        change(&mut old);
+        change(&mut shard);
+    }
+
+    let fork = old.fork();
+    for change in &changes[kept..] {
+        change(&mut old);
+    }
+    (old.witness(fork), shard)
+}
+
+#[test]
+fn a_reader_whose_departure_was_lost_cannot_write_after_its_repeat() {
+    for kept in [0, 1] {
+        let (witness, mut shard) = lose_a_readers_departure(kept);
+        shard.reconcile(&witness);
+        assert_eq!(shard.role("old"), Role::None);
+        assert!(!can_write(&mut shard), "{kept} kept");
+        assert_eq!(shard.reconcile(&witness), []);
+    }
+}
+
+#[test]
+fn a_former_reader_is_not_muted_if_restricted_already_or_given_a_role_since() {
+    let (witness, mut shard) = lose_a_readers_departure(1);
+    leave(&mut shard);
+    assert_eq!(shard.reconcile(&witness), []);
+
+    shard.set_role("old", Role::Member);
+    shard.reconcile(&witness);
+    assert!(can_write(&mut shard));
+}
+
+#[test]
+fn a_banned_user_does_not_succeed_a_lost_owner() {
+    let with_owner = || {
+        let mut shard = Shard::new(4);
+        shard.set_role_of("ada", "old", Role::Owner);
+        shard
+    };
+
+    let mut old = with_owner();
+    let fork = old.fork();
+    old.set_role("old", Role::Owner);
+    old.set_role_of("ada", "old", Role::Member);
+
+    let mut shard = with_owner();
+    shard.set_role("old", Role::Banned);
+    keep_only_the_last_entry(&mut shard);
+
+    let steps = shard.reconcile(&old.witness(fork));
+    assert_eq!(shard.role("old"), Role::Banned);
+    assert!(steps.iter().any(|it| matches!(it.verdict, Verdict::Waits(_))), "{steps:?}");
 }

@@ -212,6 +212,15 @@ fn check_room(kept: &Room, lost: &Room, now: &Room, time: u64) -> Verdict {
         let has_mute = !is_muted(wanted.muted_until) || is_muted(standing.muted_until);
         let has_new_mute = decisions(now, kept.head(), user, "muted").next().is_some();
         require!(has_mute || has_new_mute, "the lost mute of {user} was not repeated");
+
+        let has_new_role = is_set_since("role")
+            || decisions(now, kept.head(), user, "role").any(|it| it.body["role"] != Role::None.name());
+        let is_silenced = standing.stays_reader
+            || matches!(standing.role, Role::Banned | Role::Reader)
+            || is_muted(standing.muted_until);
+        if wanted.stays_reader && is_named && !has_new_role && !has_new_mute {
+            require!(is_silenced, "{user} can write again after leaving as a reader");
+        }
     }
     Ok(())
 }
