@@ -48,6 +48,7 @@ impl Planner<'_> {
         let member = Member::of(change);
         if let Some(planned) = self.planned.get(&member) {
             case.now.role = planned.role;
+            case.now.stays_reader = planned.stays_reader;
             case.now.muted_until = planned.muted_until;
         }
 
@@ -58,6 +59,7 @@ impl Planner<'_> {
         } else {
             let wanted = wanted_role(change)?;
             planned.role = wanted as u8;
+            planned.stays_reader = 0;
             self.judge_role(case, wanted)?
         };
 

@@ -40,7 +40,7 @@ use self::members::Member;
 pub use self::permits::{Reading, read_by, repeated_by};
 use self::rooms::Newer;
 pub use self::witness::{is_covered, read_lost};
-use crate::chat::lost::{LostChange, LostKind};
+use crate::chat::lost::{FORMER_READERS_END_S, LostChange, LostKind};
 use crate::directory::{Directory, Request};
 use crate::errors::ErrorCode;
 use crate::order;
@@ -412,6 +412,9 @@ fn describe(change: &LostChange) -> String {
         }
         (LostKind::Retention, _) => retention::describe(change),
         (LostKind::RetainBytes | LostKind::RetainUntilRead, _) => format!("{name} {number} of room {room}"),
+        (LostKind::Mute, _) if *number == FORMER_READERS_END_S => {
+            format!("{name} the former reader {user} in room {room}")
+        }
         (LostKind::Ban | LostKind::Remove | LostKind::Mute, _) => format!("{name} {user} in room {room}"),
         (LostKind::DeleteRoom | LostKind::Cut | LostKind::Immutable, _) => format!("{name} {room}"),
         (LostKind::Block, Some(id)) => format!("block of {user} by {}", unnamed(*id)),
