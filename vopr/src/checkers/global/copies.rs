@@ -68,6 +68,8 @@ pub(super) struct RoomCopy {
     /// Both include the entries that have expired.
     pub(super) entries: BTreeMap<u64, Entry>,
     pub(super) seqs: BTreeMap<Id, u64>,
+    /// The entries whose text it has never had.
+    arrived_erased: BTreeSet<Id>,
 }
 
 #[derive(Debug)]
@@ -160,6 +162,18 @@ impl Run {
             || self.regions[region].unawaited.contains(&id)
     }
 
+    /// Whether an entry is an erasure that a copy may have dropped because its source no longer had the target. A slower peer
+    /// can still bring an edit or a reaction, which is then stored without its text.
+    pub(super) fn may_precede_target(&self, region: usize, copy: &RoomCopy, id: Id) -> bool {
+        let original = &self.originals[&id];
+        original.entry.kind == kind::ERASURE
+            && original.target.is_some_and(|target| {
+                copy.arrived_erased.contains(&target)
+                    && matches!(self.originals[&target].entry.kind, kind::EDIT | kind::REACTION)
+                    && self.is_gone(region, target)
+            })
+    }
+
     /// Whether a region has had the entry, or may have dropped it with its target or because it began with later entries.
     pub(super) fn has_reached(&self, at: usize, id: Id) -> bool {
         let region = &self.regions[at];
@@ -229,7 +243,9 @@ impl Run {
             before: copy.seqs.keys().copied().collect(),
         });
         copy.room = copy.room.or(original.room);
-        copy.seqs.insert(entry.id, entry.seq);
+        if copy.seqs.insert(entry.id, entry.seq).is_none() && entry.body.is_none() {
+            copy.arrived_erased.insert(entry.id);
+        }
         copy.entries.insert(entry.seq, entry.clone());
         region.ever_had.insert(entry.id);
     }

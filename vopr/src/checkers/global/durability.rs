@@ -35,9 +35,11 @@ pub(super) fn check(run: &Run, region: usize, event: &GlobalEvent) -> Result<(),
                 let other = run.regions[peer].state.copies.get(&audit.room);
                 let other = other.ok_or_else(|| format!("{copy} has no copy in {}", REGIONS[peer]))?;
                 let mut lacking = copy.entries.values().filter(|it| run.lacks(other, it.id));
-                if let Some(entry) =
-                    lacking.find(|it| !excuse("global-expired-entry", run.is_gone(peer, it.id)))
-                {
+                let is_excused = |id| {
+                    excuse("global-expired-entry", run.is_gone(peer, id))
+                        || excuse("global-erasure-before-target", run.may_precede_target(peer, other, id))
+                };
+                if let Some(entry) = lacking.find(|it| !is_excused(it.id)) {
                     return Err(format!("{other} lacks {entry:?} of {copy}"));
                 }
             }

@@ -169,6 +169,35 @@ fn a_restore_may_lose_only_what_no_other_region_has() {
 }
 
 #[test]
+fn an_erasure_may_be_missing_only_if_its_expired_target_returns_without_text() {
+    let found = Err("global-durability");
+    for (expires, has_text, verdict) in [(true, false, Ok(())), (false, false, found), (true, true, found)] {
+        let mut history = History::new();
+        history.see(0, &GlobalEvent::BackedUp).unwrap();
+        (0..3).for_each(|region| history.add(region, 3, kind::EDIT, "1").unwrap());
+        let edit = history.0.run.copy(0, ROOM).entries[&3].clone();
+        let mut erased = edit.clone();
+        erased.body = None;
+        let rewritten = GlobalEvent::Rewritten { room: ROOM.into(), entry: erased.clone() };
+        for region in 0..3 {
+            history.see(region, &rewritten).unwrap();
+            history.add(region, 4, kind::ERASURE, r#"{"erased":"3"}"#).unwrap();
+        }
+        if expires {
+            history.trim(1, 4).unwrap();
+        }
+
+        history.see(0, &GlobalEvent::Restored { backup: 0 }).unwrap();
+        let entry = if has_text { edit } else { erased };
+        history.see(0, &GlobalEvent::Appended { room: ROOM.into(), entry }).unwrap();
+        if has_text {
+            history.see(0, &rewritten).unwrap();
+        }
+        assert_eq!(history.end(|_| ()), verdict, "expires: {expires}, has text: {has_text}");
+    }
+}
+
+#[test]
 fn an_edit_that_all_regions_ignore_is_found() {
     let mut history = History::new();
     (0..3).for_each(|region| history.add(region, 3, kind::EDIT, "1").unwrap());
