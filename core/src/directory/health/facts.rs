@@ -147,8 +147,8 @@ impl Fact {
                 "files_missing",
                 &format!("the data file of node {node} is missing"),
                 &format!(
-                    "mount its volume. If that is gone, run `tigerctl replace {node}` while a quorum remains, and \
-                     otherwise `tigerctl recover`"
+                    "mount its volume. If that is gone and a quorum remains, run `tigerctl replace {node}`, or with many \
+                     shards restart it with an empty data folder. Without a quorum, run `tigerctl recover`"
                 ),
             ),
             Self::TenantUnplaced { name } => Finding::degraded(

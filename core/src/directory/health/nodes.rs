@@ -173,7 +173,9 @@ fn down(directory: &Directory, shards: &[Shard<'_>], node: &Surveyed) -> Finding
     // Both commands need the quorums.
     let remedy = match node.id.filter(|_| shards.iter().all(Shard::has_quorum)) {
         Some(_) if directory.exists() => {
-            format!("start it, or run `tigerctl node remove {name}` if it is lost")
+            format!(
+                "start it, with an empty data folder if its disk is lost, or run `tigerctl node remove {name}`"
+            )
         }
         Some(id) if votes(id.0) => format!("start it, or run `tigerctl replace {name}` if its disk is lost"),
         _ => "start it".into(),

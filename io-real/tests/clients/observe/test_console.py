@@ -96,7 +96,7 @@ def test_it_shows_where_many_shards_are_and_which_node_is_down(dev, page):
     wait_until("the node is missed", lambda: page()["nodes"][2][2] == "down")
     assert all(f"{names[2]} (down)" in row[2] for row in page()["shards"])
 
-    remedy = f"start it, or run tigerctl node remove {names[2]} if it is lost"
+    remedy = f"start it, with an empty data folder if its disk is lost, or run tigerctl node remove {names[2]}"
     line = f"node {names[2]} is down: {remedy}. Meanwhile, stop no other node of its shards"
     wait_until("one line stands for all shards", lambda: page()["problems"] == [line])
     wait_until("nothing is promised", lambda: page()["balancer"].endswith("no spare node can take all of its replicas"))
