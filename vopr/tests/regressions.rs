@@ -506,3 +506,13 @@ fn the_operator_replays_no_webhook_event_whose_ledger_has_expired_under_release_
 fn a_repeated_demotion_does_not_admit_a_user_who_was_removed_after_the_plan() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_073_028_330).unwrap()), None);
 }
+
+#[test]
+fn a_lost_block_does_not_outlive_the_lost_deletion_of_its_blocker() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_075_011_560).unwrap()), None);
+}
+
+#[test]
+fn a_restored_region_may_get_an_erased_reaction_without_the_entry_of_its_erasure() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_075_021_561).unwrap()), None);
+}

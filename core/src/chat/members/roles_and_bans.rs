@@ -82,7 +82,7 @@ impl Chat {
         let change = RoleChange { old, new, is_own, only_adds, mutes };
         self.check_role_change(turn, id, actor, change)?;
         self.check_deciding_region(turn, id, change)?;
-        self.check_repeated_demotion(turn, entry, id, change)?;
+        self.check_repeated_role(turn, entry, id, change)?;
 
         let appoints = variant == Some(Variant::AppointsOwner);
         if appoints {
@@ -230,9 +230,9 @@ impl Chat {
         if successor >= Role::Member && is_due() { Ok(()) } else { Err(ErrorCode::ExpectationFailed) }
     }
 
-    /// Refuses the repeat of a lost demotion that would now give a right, because the user was removed, banned or
-    /// demoted further after the operator's plan. Only an owner's successor is meant to gain one.
-    fn check_repeated_demotion(
+    /// Refuses the repeat of a lost role that would now give a right, because the user was removed, banned or
+    /// demoted further after the operator's plan. Only the full member who succeeds an owner is meant to gain one.
+    fn check_repeated_role(
         &self,
         turn: Turn,
         entry: &Publish<'_>,
@@ -241,7 +241,8 @@ impl Chat {
     ) -> Result<(), ErrorCode> {
         let is_repeated = turn.rules.repairs && entry.user == OPERATOR && is_repeat(entry.key);
         let silences = (old, new) == (Role::None, Role::Reader) && self.details(id).kind() == RoomKind::Open;
-        let raises = new.is_member() && new > old && new != Role::Owner && !silences;
+        let succeeds = new == Role::Owner && old >= Role::Member;
+        let raises = new.is_member() && new > old && !succeeds && !silences;
         if is_repeated && raises { Err(ErrorCode::ExpectationFailed) } else { Ok(()) }
     }
 

@@ -1,6 +1,6 @@
 //! The verdicts on lost bans, removals, mutes and roles.
 //!
-//! Invariant: nobody gains a right, except the successor of a room's last owner.
+//! Invariant: nobody gains a right, except the member who succeeds a room's last owner.
 
 use alloc::format;
 use alloc::string::{String, ToString as _};
@@ -12,6 +12,7 @@ use crate::chat::lost::{FORMER_READERS_END_S, LostChange, LostKind};
 use crate::shard::lineage::ForkPoint;
 use crate::types::TenantId;
 use crate::wire::codec::Malformed;
+use crate::wire::people::person_id;
 use crate::wire::people::repair::{OPERATOR, member_body};
 use crate::wire::rooms::{Change, Role};
 
@@ -82,6 +83,15 @@ impl Planner<'_> {
 
         // Anyone may write in an open room, so a reader there has fewer rights than a visitor.
         let silences = wanted == Role::Reader && current == Role::None && case.now.is_open > 0;
+        if silences && self.is_user_deleted_after(case, case.fork.time)? {
+            return Ok(Verdict::LeftOut("the user has been deleted since"));
+        }
+
+        let frees = wanted == Role::None && current == Role::Reader && case.now.is_open > 0;
+        if frees && !self.is_user_deleted_after(case, case.now.joined.get())? {
+            return Ok(Verdict::LeftOut("it would let a reader write"));
+        }
+
         Ok(match wanted {
             Role::None if current == Role::Banned => Verdict::LeftOut("it would lift a ban"),
             // Unlike the role `none`, a departure leaves a concurrent ban in place, and works in a direct room.
@@ -89,6 +99,11 @@ impl Planner<'_> {
             _ if wanted == Role::Banned || wanted < current || silences => self.set_role(case, wanted),
             _ => Verdict::Report,
         })
+    }
+
+    fn is_user_deleted_after(&mut self, case: Case<'_>, time: u64) -> Result<bool, Unreadable> {
+        let tenant = case.change.tenant;
+        self.is_deleted_after(tenant, person_id(tenant, &case.change.user), time)
     }
 
     /// Users cannot escape a restriction by joining or leaving. But a removal does not end a membership that began later.
@@ -172,7 +187,7 @@ impl Planner<'_> {
         let mut appointed = Vec::new();
         for at in successors {
             let Some(case) = self.case(fork, changes[at])? else { continue };
-            if self.can_succeed(case)? {
+            if self.can_succeed(case) {
                 steps[at].verdict =
                     self.set_role(case, Role::Owner).with_note("the room would have no owner otherwise");
                 appointed.push(at);
@@ -192,16 +207,11 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// A user who is banned, will be banned by the plan, or has left since the fork cannot become the owner.
-    fn can_succeed(&mut self, case: Case<'_>) -> Result<bool, Unreadable> {
+    /// Only a full member from before the fork can become the owner, if the plan leaves them that. Anybody else may be
+    /// banned, deleted, or a new user of that name.
+    fn can_succeed(&self, case: Case<'_>) -> bool {
         let role = self.planned.get(&Member::of(case.change)).map_or(case.now.role, |it| it.role);
-        if role == Role::Banned as u8 {
-            return Ok(false);
-        }
-
-        let user = case.change.user.as_str();
-        let has_left = case.now.role == Role::None as u8
-            && self.newer(case)?.decisions.iter().any(|it| it.body["user"] == user);
-        Ok(!has_left)
+        let is_full_member = Role::from_code(role).is_ok_and(|it| it >= Role::Member);
+        is_full_member && case.now.joined <= case.fork.time
     }
 }

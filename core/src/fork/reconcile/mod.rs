@@ -254,6 +254,8 @@ pub struct Planner<'a> {
     held: Vec<ShardId>,
     /// The roles and mutes that the steps so far will leave.
     planned: BTreeMap<Member, Standing>,
+    /// The deletions of users that any witness shows.
+    lost_deletions: Vec<LostChange>,
     steps: Vec<Step>,
 }
 
@@ -276,6 +278,7 @@ impl<'a> Planner<'a> {
             newer: None,
             held: Vec::new(),
             planned: BTreeMap::new(),
+            lost_deletions: Vec::new(),
             steps: Vec::new(),
         }
     }
@@ -283,6 +286,9 @@ impl<'a> Planner<'a> {
     /// The steps for the shards, in the order in which they are to be carried out.
     #[must_use]
     pub fn plan(mut self, witnesses: &[Witness]) -> Vec<Step> {
+        let lost = witnesses.iter().flat_map(|it| &it.changes);
+        self.lost_deletions.extend(lost.filter(|it| it.kind == LostKind::DeleteUser).cloned());
+
         self.compare_retention(witnesses);
         for witness in witnesses {
             let mut changes = Vec::from_iter(&witness.changes);

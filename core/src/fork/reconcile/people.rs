@@ -62,6 +62,21 @@ impl Planner<'_> {
         Ok(UserRow::decode_all(answer.items())?.pop().filter(|row| row.key() == key))
     }
 
+    /// A lost deletion counts too: its repeat reaches only what existed at the fork, and so not what another step restores.
+    pub(super) fn is_deleted_after(
+        &mut self,
+        tenant: TenantId,
+        person: [u8; 16],
+        time: u64,
+    ) -> Result<bool, Unreadable> {
+        if self.lost_deletions.iter().any(|it| it.id == Some(person) && it.time > time) {
+            return Ok(true);
+        }
+
+        let deletion = self.row(self.home(tenant), tenant, UserTable::Deletions, &person)?;
+        Ok(deletion.is_some_and(|it| it.time > time))
+    }
+
     pub(super) fn judge_revocation(&mut self, change: &LostChange) -> Result<Verdict, Unreadable> {
         let home = self.home(change.tenant);
         let before_ms = change.time / 1_000_000;
@@ -117,7 +132,8 @@ impl Planner<'_> {
             flag: true,
             ..UserRow::default()
         };
-        if self.row(home, tenant, UserTable::Deletions, &row.person)?.is_some_and(|it| it.time > row.time) {
+
+        if self.is_deleted_after(tenant, row.person, row.time)? {
             return Ok(Verdict::LeftOut("the blocker has been deleted since"));
         }
 

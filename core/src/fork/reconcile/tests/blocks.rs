@@ -15,6 +15,28 @@ fn a_lost_block_is_found_on_a_shard_that_has_none_of_its_tenants_rooms() {
 }
 
 #[test]
+fn a_lost_block_is_left_out_if_a_lost_deletion_of_its_blocker_follows_it() {
+    let block = || PersonChange::Block { user: "eve", is_on: true, stamp: 0 };
+    let witness_of = |changes: Vec<PersonChange<'static>>| {
+        lose(|old| {
+            for change in changes {
+                old.act(Action::Person(ZED, change));
+            }
+        })
+    };
+    let is_repeated = |witnesses: &[Witness]| {
+        let steps = plan(&[&Shard::new(4)], &Directory::default(), witnesses);
+        steps.iter().any(|it| it.what.starts_with("block of eve") && it.is_repeat())
+    };
+
+    assert!(!is_repeated(&[witness_of(vec![block(), DELETE])]));
+    // One file ends before the deletion.
+    assert!(!is_repeated(&[witness_of(vec![block()]), witness_of(vec![block(), DELETE])]));
+    // The name has a new user.
+    assert!(is_repeated(&[witness_of(vec![DELETE, block()])]));
+}
+
+#[test]
 fn a_block_that_is_repeated_without_the_blockers_name_is_announced_to_every_edge() {
     let mut shard = Shard::new(4);
     let person = person_id(TENANT, ZED.user);

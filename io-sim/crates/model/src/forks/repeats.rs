@@ -202,6 +202,8 @@ fn check_room(kept: &Room, lost: &Room, now: &Room, time: u64) -> Verdict {
             Role::Banned => standing.role == Role::Banned,
             // The file's log may no longer have the command of an erased entry.
             _ if !is_named => true,
+            // A reader's removal from an open room would give them the right to write.
+            Role::None if standing.role == Role::Reader && now.kind == "open" => true,
             // A room keeps its last owner.
             role if role >= before.role || !before.role.is_member() || before.role == Role::Owner => true,
             role => standing.role <= role || standing.joined != before.joined,
