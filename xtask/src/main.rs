@@ -37,7 +37,7 @@ cargo xtask COMMAND
   ci         Run .ci/run, the checks for every change; `ci fast` runs the quick subset
   compare    Measure TigerChat, NATS, Redis and PostgreSQL under the same loads (see `compare --help`)
   dist       Build the release archive in target/dist, for --target TRIPLE; --binary, --relay, --matrix and --search FILE pack static binaries that are built already
-  errors     Generate docs/reference/errors.md from the error registry; --check only compares
+  errors     Generate the errors' reference pages from the error registry; --check only compares
   faults     Kill, pause, partition and corrupt real processes on loopback (see `faults --help`)
   gate       Count the instructions of fixed workloads, and fail 2 % off the baseline; --update rewrites it.
              With --binary FILE, count signatures, flushes and system calls per entry instead

@@ -1,4 +1,4 @@
-//! Errors with the numbers of `docs/reference/errors.md`.
+//! Errors with the numbers of `docs/reference/errors.md` and `operator-errors.md`.
 
 use std::fmt::Display;
 

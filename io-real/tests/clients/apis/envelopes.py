@@ -20,9 +20,8 @@ from schema import pb
 from servers import PATIENCE, ROOT
 
 JSON_TEXTS = ("body", "meta")
-ERROR_NAMES = dict(
-    re.findall(r"^\| .*?(\d{5}).*?`(\w+)`", (ROOT / "docs/reference/errors.md").read_text(), re.MULTILINE)
-)
+REGISTRY = "".join(page.read_text() for page in ROOT.glob("docs/reference/*errors.md"))
+ERROR_NAMES = dict(re.findall(r"^\| .*?(\d{5}).*?`(\w+)`", REGISTRY, re.MULTILINE))
 # Each method's members, as the schema has them.
 METHODS = {
     method.name: [field.name for field in method.message_type.fields]

@@ -33,11 +33,22 @@ Secrets are never part of the file. `TIGERCHAT_NODE_KEY` (the line of a key file
 In a flag or a variable, the items of a list are separated by commas.
 
 SIGHUP reloads `[nodes]`, `[operator_roles]`, `[tenants]`, the key, certificate and tokens files, and the settings that are marked ↻. The others need a restart. `[shard]` must be
-the same on all nodes, and is used only when a data file is formatted; [sizing](../operating/sizing.md) lists the sizes. `[tenants]` has
-[its own page](tenant-settings.md).
+the same on all nodes, and is used only when a data file is formatted; [sizing](../operating/sizing.md) lists the sizes.
 
 Nodes [compare](../operating/configuration-checks.md#settings-that-differ) the settings that are marked ≡.
+
+The [edge's settings](edge-settings.md), [tenants](tenant-settings.md) and [timeouts](timeouts.md) have their own pages.
 ";
+
+const EDGE_PAGE: &str = "\
+# Edge settings
+
+These sections of the [configuration](configuration.md) decide how clients are served. SIGHUP reloads the settings that are marked ↻.
+Nodes [compare](../operating/configuration-checks.md#settings-that-differ) those that are marked ≡.
+";
+
+const EDGE_SECTIONS: &[&str] =
+    &["edge", "tls", "http", "limits", "global_rooms", "redis", "attachments", "search"];
 
 const TIMEOUTS_PAGE: &str = "\
 # Timeouts
@@ -64,12 +75,18 @@ impl Agreement {
     }
 }
 
-fn configuration_page() -> String {
-    let (mut page, mut current) = (format!("{GENERATED}{CONFIGURATION}"), "");
+/// A page with a table for each section that `is_wanted` accepts.
+fn sections_page(head: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+    let mut page = format!("{GENERATED}{head}");
+    let mut current = "";
     for setting in SETTINGS.iter().filter(|setting| TIMEOUTS.iter().all(|timeout| timeout.key != setting.key))
     {
         let Setting { key, agreement, kind, default, help } = setting;
         let (section, name) = key.split_once('.').unwrap();
+        if !is_wanted(section) {
+            continue;
+        }
+
         if std::mem::replace(&mut current, section) != section {
             writeln!(
                 page,
@@ -85,6 +102,15 @@ fn configuration_page() -> String {
         let reloads = if setting.reloads() { " ↻" } else { "" };
         writeln!(page, "| `{name}`{reloads}{} | {kind} | {default} | {help} |", agreement.mark()).unwrap();
     }
+    page
+}
+
+fn edge_page() -> String {
+    sections_page(EDGE_PAGE, |section| EDGE_SECTIONS.contains(&section))
+}
+
+fn configuration_page() -> String {
+    let mut page = sections_page(CONFIGURATION, |section| !EDGE_SECTIONS.contains(&section));
     page += "\n## `[nodes.NAME]`\n\nOne table for each node and each operator, this node included. It is read from the file only.\n\n";
     page += "| setting | values | meaning |\n|---|---|---|\n";
     for (name, agreement, values, help) in FIELDS {
@@ -134,6 +160,7 @@ fn timeouts_page() -> String {
 fn the_reference_pages_are_current() {
     for (name, page) in [
         ("configuration.md", configuration_page()),
+        ("edge-settings.md", edge_page()),
         ("timeouts.md", timeouts_page()),
         ("tenant-settings.md", tenants_page()),
     ] {

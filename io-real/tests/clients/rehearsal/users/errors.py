@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from rehearsal.install import CHECKOUT
 from rehearsal.record import ExcusedError, Loss, OperatorStep, Problem, Record
 
-REGISTRY = (CHECKOUT / "docs/reference/errors.md").read_text()
+REGISTRY = "".join(page.read_text() for page in CHECKOUT.glob("docs/reference/*errors.md"))
 NAMES = {int(code): name for code, name in re.findall(r"^\| (\d+) \| `(\w+)` \|", REGISTRY, re.MULTILINE)}
 TEMPORARY = set(re.findall(r"^\| \d+ \| `(\w+)` \| yes \|", REGISTRY, re.MULTILINE))
 # Errors for a membership, a message or an upload that a promotion has lost.
