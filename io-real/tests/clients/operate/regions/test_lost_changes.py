@@ -134,6 +134,33 @@ def test_a_rejoin_repeats_restrictions_and_spares_what_is_newer(tmp_path):
         assert site.rows("retention", "show")[0]["of_tenant"]["messages"] == "forever"
 
 
+def test_a_rejoin_gives_no_right_to_a_deleted_successor_or_a_reader(tmp_path):
+    with Regions(tmp_path) as site:
+        users = with_standby(site)
+        users.ok("room_create", "ada", room="team", members=["cy"])
+        users.ok("room_create", "ada", room="hall", kind="open")
+        users.ok("member_set", "ada", room="hall", user="bob", role="reader")
+
+        cut_off_west(site, users)
+        users.ok("member_set", "ada", room="team", user="eve", role="owner")
+        users.ok("member_remove", "ada", room="team", user="ada")
+        users.ok("member_remove", "bob", room="hall", user="bob")
+        promote(site, users)
+
+        users.delete("eve")
+        users.sign_up("eve")
+        site.resume(MAIN)
+        rejoin = ["rejoin", "main", "--out", tmp_path / "lost.jsonl"]
+        assert "appoint one" in site.region(*rejoin, code=1)
+        assert users.roles("team") == {"ada": "owner", "cy": "member"}
+
+        users.ok("member_set", room="team", user="cy", role="owner")
+        site.region(*rejoin)
+        assert users.roles("team") == {"cy": "owner"}
+        assert users.error("history", "eve", room="team") == "not_member"
+        assert users.error("publish", "bob", room="hall", body="hello") == "forbidden"
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("folder", ["copy", "operator"])
 def test_withdrawn_keys_are_withdrawn_again(tmp_path, folder):
