@@ -147,6 +147,7 @@ def test_a_rejoin_gives_no_right_to_a_deleted_successor_or_a_reader(tmp_path):
         users.ok("member_remove", "bob", room="hall", user="bob")
         promote(site, users)
 
+        users.ok("user_set", "eve", name="Eve")
         users.delete("eve")
         users.sign_up("eve")
         site.resume(MAIN)
