@@ -516,3 +516,8 @@ fn a_lost_block_does_not_outlive_the_lost_deletion_of_its_blocker() {
 fn a_restored_region_may_get_an_erased_reaction_without_the_entry_of_its_erasure() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_075_021_561).unwrap()), None);
 }
+
+#[test]
+fn a_revocation_is_not_retried_on_an_edge_that_has_yet_to_learn_of_the_upgrade() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_076_006_113).unwrap()), None);
+}

@@ -76,7 +76,7 @@ impl Workload {
 
         let is_early = !json::items(&session["features"]).contains(&json!("conditions"))
             || self.pace.release == Release::Earlier;
-        if is_early && !self.has_early_calls() {
+        if is_early && (!self.has_early_calls() || self.awaits_conditions(index)) {
             self.count_old_server();
             self.hang_up(index, now + BACKOFF, None);
             return;
@@ -91,5 +91,42 @@ impl Workload {
         client.offset = session.number("server_time") as i64 - (now / MILLISECOND) as i64;
         (client.link, client.cluster) = (Link::Ready, session["cluster"].as_str().map(str::to_owned));
         self.seen.push(Seen::Connected(index, client.login.clone()));
+    }
+
+    /// Whether a client's call has a key that an edge without the feature `conditions` ignores, while another edge can
+    /// honor it. The edges learn of an upgrade at different times.
+    fn awaits_conditions(&self, index: usize) -> bool {
+        let Some(attempt) = &self.clients[index].attempt else { return false };
+        matches!(attempt.call.method, "revoke" | "room_delete")
+            && attempt.call.key().is_some()
+            && self.pace.release != Release::Earlier
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Setup;
+    use crate::call::Call;
+    use crate::workload::Attempt;
+
+    fn keeps_login(method: &'static str, features: &[&str]) -> bool {
+        let setup = Setup { upgrades: true, ..Setup::default() };
+        let mut workload = Workload::new(setup, 0, |_| String::new());
+        let call = Call { method, members: json!({"idempotency_key": "k"}), ..Call::default() };
+        workload.clients[0].attempt = Some(Attempt { call, sent: Err(0), follows_unknown: true });
+
+        workload.on_login(0, &json!({"features": features}), 0);
+        assert!(workload.clients[0].attempt.is_some());
+        matches!(workload.clients[0].link, Link::Ready)
+    }
+
+    #[test]
+    fn a_retry_waits_for_an_edge_that_honors_its_key() {
+        for method in ["revoke", "room_delete"] {
+            assert!(!keeps_login(method, &[]));
+            assert!(keeps_login(method, &["conditions"]));
+        }
+        assert!(keeps_login("publish", &[]));
     }
 }
