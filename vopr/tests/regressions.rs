@@ -521,3 +521,8 @@ fn a_restored_region_may_get_an_erased_reaction_without_the_entry_of_its_erasure
 fn a_revocation_is_not_retried_on_an_edge_that_has_yet_to_learn_of_the_upgrade() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_076_006_113).unwrap()), None);
 }
+
+#[test]
+fn a_jump_of_the_clock_deletes_no_key_package_that_was_just_replaced() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_076_016_931).unwrap()), None);
+}

@@ -41,7 +41,7 @@ pub(crate) struct Registration {
     /// That of the last upload. The server has another one if it, or this store, was restored.
     version: u64,
     cluster: String,
-    /// The number and the time of the last replacement of all packages.
+    /// The number and the time of the last scheduled replacement of all packages.
     rotation: u64,
     rotated_at: u64,
     /// The first rotation whose private keys may still be needed.
@@ -68,6 +68,26 @@ pub(crate) struct Registration {
     uploaded_at: u64,
     #[serde(default)]
     pub(crate) siblings: Siblings,
+}
+
+impl Registration {
+    fn is_rotation_due(&self, now: u64) -> bool {
+        self.rotation == 0 || now.abs_diff(self.rotated_at) >= ROTATION
+    }
+
+    /// A replacement out of turn begins no rotation. Otherwise one jump of the clock would delete the keys of packages
+    /// that were replaced a moment ago, and that a sender may have claimed.
+    fn note_replacement(&mut self, now: u64, is_listed: bool) {
+        if !self.is_rotation_due(now) {
+            return;
+        }
+
+        if is_listed {
+            self.kept_from = self.rotation;
+        }
+        self.rotation += 1;
+        self.rotated_at = now;
+    }
 }
 
 pub(crate) struct Account {
@@ -277,13 +297,9 @@ impl Account {
     }
 
     fn next_upload(&mut self, cx: &mut Context<impl Crypto>, own: &Value) -> Option<Value> {
-        let is_old = cx.now.abs_diff(self.stored.rotated_at) >= ROTATION;
-        if !cx.is_listed || is_old {
-            if cx.is_listed {
-                self.stored.kept_from = self.stored.rotation;
-            }
-            self.stored.rotation += 1;
-            self.stored.rotated_at = cx.now;
+        if !cx.is_listed || self.stored.is_rotation_due(cx.now) {
+            self.stored.note_replacement(cx.now, cx.is_listed);
+            self.labeled_in = None;
             let certificate = BASE64.encode(&cx.keys.credential[..CERTIFICATE_BYTES]);
             return Some(
                 json!({"certificate": certificate, "last_resort": self.new_package(cx, true), "replace": true}),
@@ -357,6 +373,20 @@ fn next_version(stored: u64, listed: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_jump_of_the_clock_keeps_the_keys_that_were_replaced_out_of_turn() {
+        let mut stored = Registration::default();
+        stored.note_replacement(SECOND, false);
+        let claimed_in = stored.rotation;
+
+        stored.note_replacement(2 * SECOND, false);
+        stored.note_replacement(ROTATION + DAY, true);
+        assert_eq!(stored.kept_from, claimed_in);
+
+        stored.note_replacement(2 * ROTATION + DAY, true);
+        assert!(stored.kept_from > claimed_in);
+    }
 
     #[test]
     fn only_an_older_store_skips_versions() {
