@@ -526,3 +526,8 @@ fn a_revocation_is_not_retried_on_an_edge_that_has_yet_to_learn_of_the_upgrade()
 fn a_jump_of_the_clock_deletes_no_key_package_that_was_just_replaced() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_076_016_931).unwrap()), None);
 }
+
+#[test]
+fn an_edit_that_waits_for_its_matrix_message_crosses_after_a_rebuild() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_076_021_735).unwrap()), None);
+}

@@ -93,7 +93,7 @@ pub(super) fn hold(cx: &Context, relation: &Event, target: &str) {
 }
 
 /// The first relation that waits for this event, with its key.
-pub(super) fn first_held(cx: &Context, target: &str) -> Option<(String, String)> {
+pub(crate) fn first_held(cx: &Context, target: &str) -> Option<(String, String)> {
     let target = ordered(digest(&[target]));
     let first = cx.table::<(String, u64)>(HELD).from(&target, 1).pop();
     first.filter(|it| it.0.starts_with(&target)).map(|(key, (event, _))| (key, event))

@@ -5,7 +5,7 @@
 use super::{Survey, anchors, events, unplaced};
 use crate::chat::REACTION;
 use crate::failure::Result;
-use crate::inbound::messages;
+use crate::inbound::{messages, queue};
 use crate::links::Context;
 use crate::links::mappings::SEEN_FOR;
 use crate::matrix::Timeline;
@@ -34,6 +34,8 @@ pub(super) async fn pass_page(cx: &Context, survey: &mut Survey, page: &Timeline
                 survey.has_backlog = true;
             }
         }
+        // A held relation is already seen, so it crosses only if the link reads its target again.
+        survey.has_backlog |= queue::first_held(cx, &event.id).is_some();
         survey.horizon.take_if(|it| it.event == event.id);
     }
 
