@@ -531,3 +531,8 @@ fn a_jump_of_the_clock_deletes_no_key_package_that_was_just_replaced() {
 fn an_edit_that_waits_for_its_matrix_message_crosses_after_a_rebuild() {
     assert_eq!(judge_simulation(&Simulation::named("swarm", 180_076_021_735).unwrap()), None);
 }
+
+#[test]
+fn a_second_rebuild_erases_the_entry_of_a_command_that_was_in_flight_during_the_first() {
+    assert_eq!(judge_simulation(&Simulation::named("swarm", 180_079_012_710).unwrap()), None);
+}

@@ -177,23 +177,40 @@ pub(super) async fn match_fetched(cx: &Context, survey: &mut Survey, event: &Eve
     Ok(())
 }
 
-/// An entry behind the link's position may still wait for its event since an earlier rebuild.
 async fn match_foreign(cx: &Context, survey: &mut Survey, event: &Event) -> Result {
-    let may_be_awaited = !survey.is_room_gone && entry_for(cx, event).is_none();
-    if may_be_awaited {
-        match unmatched::recognize(cx, event).await {
+    if !survey.is_room_gone {
+        match match_earlier_entry(cx, event).await {
             Err(failure) if failure.is_room_gone() => return cx.restart().await,
             Err(failure) => return Err(failure),
-            Ok(true) => {
-                cx.mark_seen(&event.id);
-                return Ok(());
-            }
+            Ok(true) => return Ok(()),
             Ok(false) => {}
         }
     }
 
     match_carried(cx, survey, event);
     Ok(())
+}
+
+/// Returns whether the event belongs to an entry that the database knew before this survey.
+async fn match_earlier_entry(cx: &Context, event: &Event) -> Result<bool> {
+    let Some(found) = entry_for(cx, event) else {
+        // An entry behind the link's position may still wait for its event since an earlier rebuild.
+        let was_awaited = unmatched::recognize(cx, event).await?;
+        if was_awaited {
+            cx.mark_seen(&event.id);
+        }
+        return Ok(was_awaited);
+    };
+
+    // The command of an earlier process may have made a second entry. It is given up only if the log proves the first.
+    let Some((seq, mapping)) = cx.mapping_of(&event.id).filter(|it| it.0 != found.seq) else {
+        return Ok(false);
+    };
+    let has_first = cx.entry(seq).await?.is_some_and(|it| mapping.has_chain(&it.chain));
+    if has_first {
+        disregard(cx, event);
+    }
+    Ok(has_first)
 }
 
 /// Takes a Matrix user's redaction that has its entry already.
